@@ -606,20 +606,25 @@ impl AggregateCall {
     fn update_moments(&self, state: &Value, first: &Value, row: &[Value], sign: i64) -> Moments {
         let mut moments = Moments::from_state(state);
 
-        match (self.kind, first, first.as_f64()) {
-            (AggregateKind::SumList, Value::Array(items), _) => {
-                for x in items.iter().filter_map(Value::as_f64) {
-                    moments.add(x, sign);
-                }
+        if let (AggregateKind::SumList, Value::Array(items)) = (self.kind, first) {
+            for x in items.iter().filter_map(Value::as_f64) {
+                moments.add(x, sign);
             }
-            (_, _, None) => {}
-            (AggregateKind::Variance { .. }, _, Some(x)) => moments.add_with_square(x, sign),
-            (AggregateKind::Correlation, _, Some(x)) => {
+            return moments;
+        }
+
+        // A row whose argument is NULL does not count.
+        let Some(x) = first.as_f64() else {
+            return moments;
+        };
+        match self.kind {
+            AggregateKind::Variance { .. } => moments.add_with_square(x, sign),
+            AggregateKind::Correlation => {
                 if let Some(y) = self.arguments[1].eval_or_null(row).as_f64() {
                     moments.add_pair(x, y, sign);
                 }
             }
-            (_, _, Some(x)) => moments.add(x, sign),
+            _ => moments.add(x, sign),
         }
 
         moments
@@ -664,11 +669,7 @@ impl AggregateCall {
                 update_sum(&mut a, &b, 1);
                 a
             }
-            (AggregateKind::Average, a, b) => {
-                let [a_count, a_sum] = read_average_state(&a);
-                let [b_count, b_sum] = read_average_state(&b);
-                average_state(a_count + b_count, a_sum + b_sum)
-            }
+            (AggregateKind::Average, a, b) => merge_averages(&a, &b),
             (AggregateKind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
             // `NULL` sorts first, so the maximum is the state that has a value.
             (AggregateKind::Min | AggregateKind::Max, a, b) => a.max(b),
@@ -721,10 +722,13 @@ impl AggregateCall {
             AggregateKind::Collect { .. } => self.limit.unwrap_or(usize::MAX),
             _ => self.limit.unwrap_or(1),
         };
-        if self.kind == AggregateKind::Latest && merged.len() > limit {
-            merged.drain(..merged.len() - limit);
+        if self.kind == AggregateKind::Latest {
+            // Only this aggregate prefers the later values.
+            let excess = merged.len().saturating_sub(limit);
+            merged.drain(..excess);
+        } else {
+            merged.truncate(limit);
         }
-        merged.truncate(limit);
 
         merged
     }
@@ -810,6 +814,13 @@ fn read_average_state(state: &Value) -> [f64; 2] {
             .as_f64()
             .expect("an average should store numbers")
     })
+}
+
+/// Adds up the counts and the sums of two states of `AVG`.
+fn merge_averages(a: &Value, b: &Value) -> Value {
+    let [a_count, a_sum] = read_average_state(a);
+    let [b_count, b_sum] = read_average_state(b);
+    average_state(a_count + b_count, a_sum + b_sum)
 }
 
 /// Adds `value` to a sum `sign` times. A sum of decimals that exceeds 128 bits becomes `NULL` and stays so.

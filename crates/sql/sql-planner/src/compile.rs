@@ -200,6 +200,7 @@ impl<'a> Compiler<'a> {
         resolved
     }
 
+    /// Compiles any expression but a binary operator, by passing it to the method for its kind.
     fn compile_non_binary_expr(&mut self, written: &Expression) -> Result<Expr> {
         if let Some(literal) = compile_literal(written) {
             return Ok(literal);
@@ -388,6 +389,7 @@ impl<'a> Compiler<'a> {
         )
     }
 
+    /// Compiles `a operator b`, as a logical operator, an arithmetic operator or a comparison.
     fn compile_binary(
         &mut self,
         at: usize,
@@ -440,6 +442,7 @@ impl<'a> Compiler<'a> {
         Ok(boolean(ExprKind::IsDistinctFrom(Box::new(a), Box::new(b))))
     }
 
+    /// Compiles a comparison. Rejects a literal `NULL`, and `<` and the like for types without an order.
     fn compile_comparison(
         &mut self,
         at: usize,
@@ -534,6 +537,7 @@ impl<'a> Compiler<'a> {
             .is_some_and(|column| column.role == ColumnRole::Time)
     }
 
+    /// Compiles `a operator b` for numbers, a time and an interval, or two strings, which `+` also concatenates.
     fn compile_arithmetic(
         &mut self,
         at: usize,
@@ -658,6 +662,7 @@ impl<'a> Compiler<'a> {
         Ok(cast_to(item, &common_type))
     }
 
+    /// Compiles `CASE`. With an `operand`, each `WHEN` value is compared with it. All results get one type.
     fn compile_case(
         &mut self,
         at: usize,
@@ -709,6 +714,7 @@ impl<'a> Compiler<'a> {
         })
     }
 
+    /// Compiles `value[index]`, which selects an item of an array or the value of a key in a map.
     fn compile_subscript(
         &mut self,
         at: usize,
@@ -741,6 +747,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
+    /// Compiles a call. The functions with their own argument syntax are handled before the ordinary ones.
     fn compile_call(
         &mut self,
         at: usize,
@@ -807,6 +814,7 @@ impl<'a> Compiler<'a> {
                     ),
                 );
             }
+            // The arguments cannot contain another table function.
             self.allows_table_functions = false;
         }
 
@@ -814,6 +822,7 @@ impl<'a> Compiler<'a> {
         bind_to_overload(at, name, function, arguments)
     }
 
+    /// Compiles the arguments of a call of `function`, before an overload is chosen.
     fn compile_arguments(
         &mut self,
         function: &Function,
@@ -975,7 +984,8 @@ fn to_arithmetic_operand(operand: Expr, result_type: &Type) -> Expr {
     }
 }
 
-/// Returns the result type of an arithmetic operator.
+/// Returns the result type of an arithmetic operator, or `None` unless both operands are numbers. As in ksqlDB, a
+/// decimal result has room for the digits that the operator can produce, up to [`MAX_PRECISION`].
 fn arithmetic_result_type(operator: ArithmeticOp, a: &Type, b: &Type) -> Option<Type> {
     if !a.is_number() || !b.is_number() {
         return None;

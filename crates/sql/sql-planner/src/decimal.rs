@@ -39,6 +39,32 @@ pub(crate) enum Rounding {
     Ceiling,
 }
 
+/// Returns `dividend * 10^exponent / divisor`, rounded half up, or `None` on overflow. `divisor` must not be zero.
+fn divide_shifted(dividend: u128, divisor: u128, exponent: i64) -> Option<i128> {
+    let mut quotient = i128::try_from(dividend / divisor).ok()?;
+    if exponent < 0 {
+        let excess = power_of_ten(u32::try_from(-exponent).ok()?)?;
+        return Some(divide_rounded(quotient, excess, Rounding::HalfUp));
+    }
+
+    // Use long division, one digit at a time. This keeps intermediate values close to the size of the divisor,
+    // which avoids overflow.
+    let mut remainder = dividend % divisor;
+    for _ in 0..exponent {
+        remainder = remainder.checked_mul(10)?;
+        let digit = i128::try_from(remainder / divisor).ok()?;
+        quotient = quotient.checked_mul(10)?.checked_add(digit)?;
+        remainder %= divisor;
+    }
+
+    // This is `2 * remainder >= divisor`, written so that it cannot overflow.
+    let is_half_or_more = remainder >= divisor - remainder;
+    if is_half_or_more {
+        quotient += 1;
+    }
+    Some(quotient)
+}
+
 /// Returns `number / by`, rounded.
 fn divide_rounded(number: i128, by: i128, rounding: Rounding) -> i128 {
     let quotient = number / by;
@@ -173,32 +199,13 @@ impl Decimal {
             return None;
         }
 
-        let dividend = self.unscaled.unsigned_abs();
-        let divisor = by.unscaled.unsigned_abs();
-        let mut quotient = i128::try_from(dividend / divisor).ok()?;
-        let mut remainder = dividend % divisor;
-
-        // The quotient now has the scale `self.scale - by.scale`.
+        // Dividing the unscaled values gives the scale `self.scale - by.scale`.
         let missing_digits = i64::from(scale) + i64::from(by.scale) - i64::from(self.scale);
-        if missing_digits < 0 {
-            let excess = power_of_ten(u32::try_from(-missing_digits).ok()?)?;
-            quotient = divide_rounded(quotient, excess, Rounding::HalfUp);
-        } else {
-            // Use long division, one digit at a time. This keeps intermediate values close to the size of the divisor,
-            // which avoids overflow.
-            for _ in 0..missing_digits {
-                remainder = remainder.checked_mul(10)?;
-                let digit = i128::try_from(remainder / divisor).ok()?;
-                quotient = quotient.checked_mul(10)?.checked_add(digit)?;
-                remainder %= divisor;
-            }
-
-            // This is `2 * remainder >= divisor`, written so that it cannot overflow.
-            let is_half_or_more = remainder >= divisor - remainder;
-            if is_half_or_more {
-                quotient += 1;
-            }
-        }
+        let quotient = divide_shifted(
+            self.unscaled.unsigned_abs(),
+            by.unscaled.unsigned_abs(),
+            missing_digits,
+        )?;
 
         let is_negative = (self.unscaled < 0) != (by.unscaled < 0);
         Some(Decimal {

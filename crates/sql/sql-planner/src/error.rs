@@ -12,6 +12,8 @@ pub struct SqlError {
     pub pos: usize,
     /// Whether the statement is valid but not implemented yet.
     pub is_unsupported: bool,
+    /// Whether the parser found another token than it expected.
+    pub is_syntax_error: bool,
     /// If the error is about an unknown stream or table, the name that was not found. A topic with that name may still
     /// exist.
     pub missing_source_name: Option<String>,
@@ -47,6 +49,7 @@ impl SqlError {
             message: message.into(),
             pos,
             is_unsupported: false,
+            is_syntax_error: false,
             missing_source_name: None,
             sqlstate: None,
         }
@@ -55,11 +58,16 @@ impl SqlError {
     /// Creates an error for a valid but unimplemented feature.
     pub(crate) fn unsupported(pos: usize, message: impl Into<String>) -> SqlError {
         SqlError {
-            message: message.into(),
-            pos,
             is_unsupported: true,
-            missing_source_name: None,
-            sqlstate: None,
+            ..SqlError::new(pos, message)
+        }
+    }
+
+    /// Creates an error for input that does not follow the grammar.
+    pub(crate) fn syntax(pos: usize, problem: &str) -> SqlError {
+        SqlError {
+            is_syntax_error: true,
+            ..SqlError::new(pos, format!("syntax error: {problem}"))
         }
     }
 
@@ -77,6 +85,7 @@ pub struct ErrorWithStatementText<'a> {
 }
 
 impl fmt::Display for ErrorWithStatementText<'_> {
+    /// Writes the position and the message, the line of the statement, and a caret below the position.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut at = self.error.pos.min(self.text.len());
         while !self.text.is_char_boundary(at) {

@@ -450,6 +450,8 @@ fn eval_cast(operand: &Expr, to: &Type, scope: EvalScope<'_>) -> Value {
     cast(&value, &operand.ty, to).unwrap_or_else(|| scope.budget.fail())
 }
 
+/// Calls a scalar function. Returns `NULL` without calling it if it rejects `NULL` arguments and has one, or if its
+/// result would exceed the budget.
 #[inline]
 fn eval_call(
     function: &Function,
@@ -559,11 +561,12 @@ fn eval_and_or<'a>(
     }
 
     let second = b.eval(scope);
-    if is_decided(&second) || !first.is_null() {
-        second
-    } else {
-        first
+    if is_decided(&second) {
+        return second;
     }
+
+    // Neither operand decides, so the result is NULL if either is, and otherwise their common value.
+    if first.is_null() { first } else { second }
 }
 
 /// Compares two values of the same type. Every comparison with `NULL` is false.
@@ -623,6 +626,7 @@ fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> O
     Some(result)
 }
 
+/// Evaluates an operator on decimals and rounds to the type `ty`. Returns `None` on division by zero or overflow.
 #[inline]
 fn eval_decimal_arithmetic(
     operator: ArithmeticOp,
@@ -658,49 +662,90 @@ fn concat(a: &Value, b: &Value) -> Value {
 /// `LIKE` checks for an interrupt only while this many bytes of its text remain.
 const MIN_INTERRUPTIBLE_LIKE_BYTES: usize = 1024;
 
-/// Evaluates `LIKE`, where `%` matches any string and `_` any character.
+/// Evaluates `LIKE`, where `%` matches any string and `_` any character. Returns false if the statement is interrupted.
 pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
-    let mut pattern = pattern.chars();
-    let mut text = text.chars();
-    // The pattern after the last `%`, and the text that this `%` has not consumed.
-    let mut last_wildcard = None;
+    let mut cursor = LikeCursor { text, pattern };
+    // Only the last `%` is ever retried, because it can also consume whatever an earlier one could.
+    let mut after_wildcard = None;
 
     loop {
-        let is_match = match pattern.next() {
-            None if text.as_str().is_empty() => return true,
+        match cursor.advance(escape) {
+            LikeStep::Finished => return true,
+            LikeStep::Matched => {}
+            LikeStep::Wildcard => after_wildcard = Some(cursor),
+            LikeStep::Mismatched => {
+                after_wildcard = after_wildcard.and_then(LikeCursor::extend_wildcard);
+                match after_wildcard {
+                    Some(retry) => cursor = retry,
+                    None => return false,
+                }
+            }
+        }
+    }
+}
+
+/// The parts of a text and of a `LIKE` pattern that remain to be matched.
+#[derive(Clone, Copy)]
+struct LikeCursor<'a> {
+    text: &'a str,
+    pattern: &'a str,
+}
+
+/// The outcome of matching one element of a `LIKE` pattern.
+enum LikeStep {
+    /// Both the pattern and the text have ended.
+    Finished,
+    Matched,
+    /// The element is `%`, which has consumed no text yet.
+    Wildcard,
+    Mismatched,
+}
+
+impl<'a> LikeCursor<'a> {
+    /// Consumes the next element of the pattern, and the character that it is compared with.
+    #[inline]
+    fn advance(&mut self, escape: Option<char>) -> LikeStep {
+        let is_match = match take_char(&mut self.pattern) {
+            None if self.text.is_empty() => return LikeStep::Finished,
             None => false,
             Some(ch) if escape == Some(ch) => {
-                let escaped = pattern.next().unwrap_or(ch);
-                text.next() == Some(escaped)
+                // At the end of the pattern, the escape character stands for itself.
+                let escaped = take_char(&mut self.pattern).unwrap_or(ch);
+                take_char(&mut self.text) == Some(escaped)
             }
-            Some('%') => {
-                last_wildcard = Some((pattern.clone(), text.clone()));
-                continue;
-            }
-            Some('_') => text.next().is_some(),
-            Some(ch) => text.next() == Some(ch),
+            Some('%') => return LikeStep::Wildcard,
+            Some('_') => take_char(&mut self.text).is_some(),
+            Some(ch) => take_char(&mut self.text) == Some(ch),
         };
-        if is_match {
-            continue;
-        }
 
-        // Backtrack: the last `%` consumes one more character.
-        let Some((pattern_after, text_after)) = &mut last_wildcard else {
-            return false;
-        };
-        let Some(_consumed) = text_after.next() else {
-            return false;
-        };
+        if is_match {
+            LikeStep::Matched
+        } else {
+            LikeStep::Mismatched
+        }
+    }
+
+    /// Lets the `%` before this cursor consume one more character. Returns `None` if the text has ended or the
+    /// statement is interrupted.
+    #[inline]
+    fn extend_wildcard(mut self) -> Option<LikeCursor<'a>> {
+        take_char(&mut self.text)?;
 
         // The time is the product of the two lengths, so a long match must be interruptible.
-        let is_long = text_after.as_str().len() >= MIN_INTERRUPTIBLE_LIKE_BYTES;
+        let is_long = self.text.len() >= MIN_INTERRUPTIBLE_LIKE_BYTES;
         if is_long && crate::interrupt::is_interrupted() {
-            return false;
+            return None;
         }
-
-        pattern = pattern_after.clone();
-        text = text_after.clone();
+        Some(self)
     }
+}
+
+#[inline]
+fn take_char(text: &mut &str) -> Option<char> {
+    let mut chars = text.chars();
+    let first = chars.next()?;
+    *text = chars.as_str();
+    Some(first)
 }
 
 #[cfg(test)]

@@ -60,6 +60,15 @@ impl Parser {
         // limited separately from the recursion. It is counted from zero here, because siblings do not add up.
         let outer_height = std::mem::take(&mut self.expr_tree_height);
 
+        let expression = self.parse_operator_chain(min_precedence)?;
+
+        self.expr_tree_height = self.expr_tree_height.max(outer_height);
+        self.depth -= 1;
+        Ok(expression)
+    }
+
+    /// Parses an operand, and then the predicates and binary operators that bind more tightly than `min_precedence`.
+    fn parse_operator_chain(&mut self, min_precedence: u8) -> Result<Expression> {
         let mut left = self.parse_prefix()?;
         loop {
             self.increment_height()?;
@@ -92,8 +101,6 @@ impl Parser {
             };
         }
 
-        self.expr_tree_height = self.expr_tree_height.max(outer_height);
-        self.depth -= 1;
         Ok(left)
     }
 
@@ -129,6 +136,7 @@ impl Parser {
         Ok(build_balanced_tree(operator, operands))
     }
 
+    /// Parses an operand with its prefix operators: `NOT`, `-` or `+`.
     fn parse_prefix(&mut self) -> Result<Expression> {
         let pos = self.token_pos();
 
@@ -333,6 +341,7 @@ impl Parser {
         }
     }
 
+    /// Parses an operand without prefix or postfix operators.
     fn parse_primary(&mut self) -> Result<Expression> {
         let pos = self.token_pos();
         let kind = match self.peek().clone() {
@@ -547,6 +556,7 @@ impl Parser {
         Ok(ExpressionKind::Column { table: None, name })
     }
 
+    /// Parses the arguments of a call of `name`: `(*)` or `([DISTINCT] value, ..)`.
     fn parse_call(&mut self, name: String) -> Result<ExpressionKind> {
         let has_star_argument = *self.peek_nth(1) == lexer::TokenType::Symbol("*")
             && *self.peek_nth(2) == lexer::TokenType::Symbol(")");

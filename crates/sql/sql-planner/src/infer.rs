@@ -17,28 +17,7 @@ pub(crate) fn infer_source(
     samples: &[SampleRecord<'_>],
     registry: Option<&Registry>,
 ) -> Source {
-    let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
-    let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
-
-    let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
-    // Look up key schemas only if the values have registered schemas. A plain numeric key often starts with a zero byte
-    // and could be mistaken for a schema ID prefix.
-    let registered_key = match registry {
-        Some(registry) if registered.is_some() => infer_from_schemas(registry, &keys),
-        _ => None,
-    };
-
-    let mut value = infer_value_layout(registered, &values);
-    value
-        .columns
-        .retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
-    // Records outside the sample may have a fraction in a column that is inferred as an integer.
-    value.rejects_fractions = value.format != Format::Kafka;
-    // The types are only a guess, so a record that has others is not at fault.
-    value.fails_on_type_mismatch = true;
-
-    let key = infer_key_layout(registered_key, &keys, &value);
-    value.columns.retain(|(name, _)| !has_column(&key, name));
+    let (key, value) = infer_layouts(samples, registry);
 
     let mut columns = declare_columns(&key, &DeclaredColumnRole::Key);
     columns.extend(declare_columns(&value, &DeclaredColumnRole::Value));
@@ -61,6 +40,36 @@ pub(crate) fn infer_source(
         window: None,
         time: None,
     }
+}
+
+/// Infers the layouts of the keys and of the values. No value column has the name of a key column or a pseudocolumn.
+fn infer_layouts(
+    samples: &[SampleRecord<'_>],
+    registry: Option<&Registry>,
+) -> (SerdeLayout, SerdeLayout) {
+    let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
+    let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
+
+    let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
+    // Look up key schemas only if the values have registered schemas. A plain numeric key often starts with a zero byte
+    // and could be mistaken for a schema ID prefix.
+    let registered_key = match registry {
+        Some(registry) if registered.is_some() => infer_from_schemas(registry, &keys),
+        _ => None,
+    };
+
+    let mut value = infer_value_layout(registered, &values);
+    value
+        .columns
+        .retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
+    // Records outside the sample may have a fraction in a column that is inferred as an integer.
+    value.rejects_fractions = value.format != Format::Kafka;
+    // The types are only a guess, so a record that has others is not at fault.
+    value.fails_on_type_mismatch = true;
+
+    let key = infer_key_layout(registered_key, &keys, &value);
+    value.columns.retain(|(name, _)| !has_column(&key, name));
+    (key, value)
 }
 
 fn has_column(layout: &SerdeLayout, name: &str) -> bool {

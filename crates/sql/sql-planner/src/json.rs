@@ -88,7 +88,8 @@ impl<'a> Reader<'a> {
         self.peek() == 0 && self.pos >= self.text.len()
     }
 
-    /// Skips a value and returns its raw text.
+    /// Skips a value and returns its raw text. Inside an array or object, only the nesting depth is checked, not the
+    /// order of the tokens.
     pub(crate) fn skip(&mut self) -> Result<&'a str> {
         self.peek();
         let start = self.pos;
@@ -564,6 +565,8 @@ impl<'a> Reader<'a> {
         Ok(Value::map(pairs))
     }
 
+    /// Reads an object as a struct. Unknown fields are skipped, and missing ones are `NULL`. If `KEEP` is false, only
+    /// validates the object and returns `NULL`.
     fn read_struct<const KEEP: bool>(&mut self, fields: &[(String, Type)]) -> Result<Value> {
         let width = if KEEP { fields.len() } else { 0 };
         self.count_nested_values(width)?;
@@ -615,6 +618,7 @@ fn has_fraction(text: &str) -> bool {
     number.unscaled.checked_rem(one) != Some(0)
 }
 
+/// Resolves the escapes in the contents of a JSON string. An unknown escape stands for the escaped character.
 fn unescape(inner: &str) -> Result<String> {
     let mut text = String::with_capacity(inner.len());
     let mut chars = inner.chars();
@@ -667,28 +671,33 @@ fn read_code_unit(chars: &mut Chars<'_>) -> Result<u16> {
     u16::from_str_radix(digits, 16).map_err(|_| InvalidJson)
 }
 
-/// Removes insignificant whitespace from JSON.
+/// Removes the whitespace outside the strings of JSON text.
 pub(crate) fn strip_whitespace(raw: &str) -> String {
     let mut text = String::with_capacity(raw.len());
-    let mut is_quoted = false;
-    let mut is_escaped = false;
+    let mut chars = raw.chars();
 
-    for ch in raw.chars() {
-        if !is_quoted && ch.is_ascii_whitespace() {
-            continue;
+    while let Some(ch) = chars.next() {
+        if !ch.is_ascii_whitespace() {
+            text.push(ch);
         }
-        text.push(ch);
-
-        if is_escaped {
-            is_escaped = false;
-        } else if ch == '"' {
-            is_quoted = !is_quoted;
-        } else if ch == '\\' && is_quoted {
-            is_escaped = true;
+        if ch == '"' {
+            copy_rest_of_string(&mut chars, &mut text);
         }
     }
 
     text
+}
+
+/// Copies characters up to and including the next quote that is not escaped.
+fn copy_rest_of_string(chars: &mut Chars<'_>, to: &mut String) {
+    while let Some(ch) = chars.next() {
+        to.push(ch);
+        match ch {
+            '"' => return,
+            '\\' => to.extend(chars.next()),
+            _ => {}
+        }
+    }
 }
 
 /// Writes a quoted, escaped JSON string.

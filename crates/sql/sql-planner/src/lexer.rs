@@ -121,7 +121,8 @@ fn skip_whitespace(text: &str, mut at: usize) -> Result<usize> {
     }
 }
 
-/// Reads a quoted string, in which a quote is escaped by doubling it.
+/// Reads the quoted text at `start`, in which a quote is escaped by doubling it. Returns its contents and the offset
+/// after the closing quote.
 fn read_quoted(text: &str, start: usize, quote: char, token_name: &str) -> Result<(String, usize)> {
     let mut contents = String::new();
     let mut at = start + 1;
@@ -195,14 +196,12 @@ pub(crate) fn substitute_variables(
     variables: &BTreeMap<String, String>,
 ) -> Result<String> {
     let mut substituted = String::new();
-    let mut at = 0;
+    let mut rest = text;
 
-    while let Some(start) = text[at..].find("${").map(|length| at + length) {
-        let Some(end) = text[start..].find('}').map(|length| start + length) else {
-            break;
-        };
-
-        let name = &text[start + 2..end];
+    while let Some((before, reference)) = rest.split_once("${")
+        && let Some((name, after)) = reference.split_once('}')
+    {
+        let start = text.len() - rest.len() + before.len();
         let variable = variables
             .iter()
             .find(|(defined, _)| defined.eq_ignore_ascii_case(name));
@@ -213,11 +212,13 @@ pub(crate) fn substitute_variables(
             );
         };
 
-        substituted.push_str(&text[at..start]);
+        substituted.push_str(before);
         substituted.push_str(value);
-        at = end + 1;
-        // `at` bytes of the input have been read, so any length beyond that was added by variables.
-        if substituted.len() > at + MAX_SUBSTITUTED_BYTES {
+        rest = after;
+
+        // Any length beyond that of the input read so far was added by variables.
+        let read_bytes = text.len() - rest.len();
+        if substituted.len() > read_bytes + MAX_SUBSTITUTED_BYTES {
             return error_at(
                 start,
                 format!("variables can add at most {MAX_SUBSTITUTED_BYTES} bytes to a statement"),
@@ -225,7 +226,7 @@ pub(crate) fn substitute_variables(
         }
     }
 
-    substituted.push_str(&text[at..]);
+    substituted.push_str(rest);
     Ok(substituted)
 }
 

@@ -70,7 +70,7 @@ pub use planner::local::{LocalQueryRunner, SourceRecord};
 pub use planner::query::{PersistentQuery, ResultUpdate, TransientQuery};
 pub use planner::reader::bounded::{Cell, DecodeError, RecordDecoder};
 pub use scalar::{
-    LambdaCall, Lambdas, ScalarCall, ScalarFunction, duration_ms, parse_timestamp_ms,
+    LambdaCall, Lambdas, OverloadError, ScalarCall, ScalarFunction, duration_ms, parse_timestamp_ms,
 };
 pub use script::{ScriptToken, ScriptTokenKind, scan_tokens, split_statements};
 pub use skipped::count_failed_expressions;

@@ -193,10 +193,8 @@ impl Parser {
             TokenType::End => "the end of the input".to_owned(),
         };
 
-        error_at(
-            self.token_pos(),
-            format!("syntax error: expected {expected}, found {found}"),
-        )
+        let problem = format!("expected {expected}, found {found}");
+        Err(SqlError::syntax(self.token_pos(), &problem))
     }
 
     pub(crate) fn expect_word(&mut self, word: &str) -> Result<()> {
@@ -332,7 +330,7 @@ impl Parser {
 
     /// Appends the form of the statement whose first token has the index `start` to a syntax error.
     fn with_supported_form(&self, mut error: SqlError, start: usize) -> SqlError {
-        if !error.message.starts_with("syntax error") {
+        if !error.is_syntax_error {
             return error;
         }
 
@@ -480,6 +478,7 @@ impl Parser {
         })
     }
 
+    /// Parses the rest of a statement after `CREATE`.
     fn parse_create(&mut self) -> Result<Statement> {
         if self.eat_words(&["STORED", "VIEW"]) {
             return self.parse_stored_view();
@@ -515,22 +514,28 @@ impl Parser {
         };
 
         if !is_view && self.eat_word("AS") {
-            if has_columns {
-                return error_at(
-                    create.name.position,
-                    "CREATE .. AS SELECT takes its columns from the query; remove the column list",
-                );
-            }
-            if read_only {
-                return error_at(
-                    create.name.position,
-                    "a SOURCE stream or table is read-only, so it cannot be created with AS SELECT; remove the SOURCE keyword",
-                );
-            }
-
-            return Ok(Statement::CreateAs(create, Box::new(self.parse_query()?)));
+            return self.parse_create_as(create, has_columns);
         }
         Ok(Statement::CreateSource(create, columns))
+    }
+
+    /// Parses the query of `CREATE .. AS`. Fails if the statement has a column list or the keyword `SOURCE`.
+    fn parse_create_as(&mut self, create: CreateHeader, has_columns: bool) -> Result<Statement> {
+        if has_columns {
+            return error_at(
+                create.name.position,
+                "CREATE .. AS SELECT takes its columns from the query; remove the column list",
+            );
+        }
+        if create.read_only {
+            return error_at(
+                create.name.position,
+                "a SOURCE stream or table is read-only, so it cannot be created with AS SELECT; remove the SOURCE \
+                 keyword",
+            );
+        }
+
+        Ok(Statement::CreateAs(create, Box::new(self.parse_query()?)))
     }
 
     fn parse_create_type(&mut self) -> Result<Statement> {
@@ -585,6 +590,7 @@ impl Parser {
         Ok(WithOption { name, value })
     }
 
+    /// Parses `name type [PRIMARY KEY | KEY | HEADERS | HEADER('name')]`.
     fn parse_column_definition(&mut self) -> Result<ColumnDefinition> {
         let name = self.parse_name("a column name")?;
         let ty = self.type_name()?;
@@ -614,6 +620,7 @@ impl Parser {
         Ok(ty)
     }
 
+    /// Parses the name of a type, and its parameters if it has any.
     fn parse_named_type(&mut self) -> Result<TypeName> {
         let name = self.parse_name("a type")?;
 
@@ -691,6 +698,7 @@ impl Parser {
         self.next_is_symbol("(") && is_length
     }
 
+    /// Parses the rest of a statement after `INSERT`.
     fn parse_insert(&mut self) -> Result<Statement> {
         self.expect_word("INTO")?;
         let name = self.parse_relation_name("a stream or table name")?;

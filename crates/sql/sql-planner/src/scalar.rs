@@ -13,6 +13,32 @@ use crate::value::Value;
 /// The one scalar function that needs the type of its argument, and therefore has no [`Function`].
 const TO_JSON_STRING: &str = "TO_JSON_STRING";
 
+/// The reason why no overload of a scalar function accepts a call.
+#[derive(Debug, thiserror::Error)]
+pub enum OverloadError {
+    /// The function takes exactly one argument, of any type.
+    #[error("{function} takes one argument")]
+    NotOneArgument {
+        /// The function's name.
+        function: &'static str,
+    },
+    /// The arguments match none of the function's overloads.
+    #[error("{function} does not accept ({}); usage: {usage}", list_types(.arguments))]
+    UnacceptedTypes {
+        /// The function's name.
+        function: &'static str,
+        /// The types of the call's arguments.
+        arguments: Vec<Type>,
+        /// The forms that the function accepts.
+        usage: String,
+    },
+}
+
+fn list_types(types: &[Type]) -> String {
+    let names: Vec<String> = types.iter().map(Type::to_string).collect();
+    names.join(", ")
+}
+
 /// A built-in scalar function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ScalarFunction {
@@ -66,8 +92,8 @@ impl ScalarFunction {
     ///
     /// # Errors
     ///
-    /// Returns a message with the function's usage if no overload accepts the types.
-    pub fn resolve(self, arguments: &[Type]) -> Result<ScalarCall, String> {
+    /// Returns [`OverloadError`] if no overload accepts the types.
+    pub fn resolve(self, arguments: &[Type]) -> Result<ScalarCall, OverloadError> {
         if self.name == TO_JSON_STRING && arguments.len() == 1 {
             return Ok(ScalarCall {
                 arguments: arguments.to_vec(),
@@ -76,16 +102,16 @@ impl ScalarFunction {
             });
         }
 
-        let function = functions::find(self.name)
-            .ok_or_else(|| format!("{} takes one argument", self.name))?;
+        // Only `TO_JSON_STRING` has no `Function`.
+        let function = functions::find(self.name).ok_or(OverloadError::NotOneArgument {
+            function: self.name,
+        })?;
         let Some(signature) = function.signature(arguments) else {
-            let types: Vec<String> = arguments.iter().map(Type::to_string).collect();
-            return Err(format!(
-                "{} does not accept ({}); usage: {}",
-                self.name,
-                types.join(", "),
-                function.usage()
-            ));
+            return Err(OverloadError::UnacceptedTypes {
+                function: self.name,
+                arguments: arguments.to_vec(),
+                usage: function.usage(),
+            });
         };
 
         let result = functions::result_type(self.name, signature.result, arguments.len());

@@ -103,37 +103,38 @@ pub fn split_statements(text: &str) -> Vec<(usize, &str)> {
 
 /// Returns the kind and the length in bytes of the token at the start of `rest`. A comment has no kind.
 fn read_token(rest: &str, first: char) -> (Option<ScriptTokenKind>, usize) {
+    if rest.starts_with("--") {
+        return (None, rest.find(['\n', '\r']).unwrap_or(rest.len()));
+    }
+
+    let token = if rest.starts_with("/*") {
+        comment_end(rest.as_bytes()).map(|end| (None, end))
+    } else {
+        read_closed_token(rest, first).map(|(kind, end)| (Some(kind), end))
+    };
+
+    // A quote or comment that is not closed extends to the end of the text.
+    token.unwrap_or((Some(ScriptTokenKind::Other), rest.len()))
+}
+
+/// Returns the kind and the length of the token that starts `rest` with `first`, or `None` if its quote is not closed.
+fn read_closed_token(rest: &str, first: char) -> Option<(ScriptTokenKind, usize)> {
     use ScriptTokenKind::{Number, Other, Parameter, QuotedName, Symbol, Text, Word};
 
     let bytes = rest.as_bytes();
-    let second = bytes.get(1).copied().unwrap_or(0);
-
-    // `end` is `None` if a quote or comment is not closed.
-    let (kind, end) = match (first, second) {
-        ('-', b'-') => (None, Some(rest.find(['\n', '\r']).unwrap_or(rest.len()))),
-        ('/', b'*') => (None, comment_end(bytes)),
-        ('\'', _) => (Some(Text), quote_end(bytes, 0, Escapes::None)),
-        ('"' | '`', _) => (Some(QuotedName), quote_end(bytes, 0, Escapes::None)),
-        ('e' | 'E', b'\'') => (Some(Other), quote_end(bytes, 1, Escapes::Backslash)),
-        ('$', b'0'..=b'9') => (
-            Some(Parameter),
-            Some(run_end(rest, 1, |ch| ch.is_ascii_digit())),
-        ),
+    Some(match (first, bytes.get(1)) {
+        ('\'', _) => (Text, quote_end(bytes, 0, Escapes::None)?),
+        ('"' | '`', _) => (QuotedName, quote_end(bytes, 0, Escapes::None)?),
+        ('e' | 'E', Some(b'\'')) => (Other, quote_end(bytes, 1, Escapes::Backslash)?),
+        ('$', Some(b'0'..=b'9')) => (Parameter, run_end(rest, 1, |ch| ch.is_ascii_digit())),
         ('$', _) => match dollar_tag(rest) {
-            Some(tag) => (Some(Other), dollar_quote_end(rest, tag)),
-            None => (Some(Symbol), Some(1)),
+            Some(tag) => (Other, dollar_quote_end(rest, tag)?),
+            None => (Symbol, 1),
         },
-        ('0'..='9', _) => (Some(Number), Some(run_end(rest, 0, is_number_char))),
-        _ if first.is_alphabetic() || first == '_' => {
-            (Some(Word), Some(run_end(rest, 0, is_word_char)))
-        }
-        _ => (Some(Symbol), Some(first.len_utf8())),
-    };
-
-    match end {
-        Some(end) => (kind, end),
-        None => (Some(Other), rest.len()),
-    }
+        ('0'..='9', _) => (Number, run_end(rest, 0, is_number_char)),
+        _ if first.is_alphabetic() || first == '_' => (Word, run_end(rest, 0, is_word_char)),
+        _ => (Symbol, first.len_utf8()),
+    })
 }
 
 fn is_number_char(ch: char) -> bool {

@@ -248,6 +248,7 @@ impl Parser {
         Ok(expressions)
     }
 
+    /// Parses `*`, `source.*`, `value->*` or `value [[AS] name]`.
     fn parse_select_item(&mut self) -> Result<SelectItem> {
         if self.eat_symbol("*") {
             return Ok(SelectItem::Wildcard);
@@ -290,8 +291,18 @@ impl Parser {
             }
         }
 
+        let query = self.parse_union()?;
+
+        self.ctes.truncate(outer_cte_count);
+        self.depth -= 1;
+        Ok(query)
+    }
+
+    /// Parses one `SELECT`, or several that are joined by `UNION` or `UNION ALL`.
+    fn parse_union(&mut self) -> Result<Select> {
         let pos = self.token_pos();
         let mut queries = vec![self.parse_select()?];
+        // Whether the rows of all `queries` so far are deduplicated.
         let mut is_distinct = false;
         while self.eat_word("UNION") {
             let is_union_all = self.eat_word("ALL");
@@ -305,8 +316,6 @@ impl Parser {
             queries.push(self.parse_select()?);
         }
 
-        self.ctes.truncate(outer_cte_count);
-        self.depth -= 1;
         Ok(combine_queries(pos, queries, is_distinct))
     }
 
@@ -361,14 +370,11 @@ impl Parser {
     fn parse_from_name(&mut self) -> Result<FromClause> {
         let latest_window_only =
             self.next_is_word("LATEST") && *self.peek_nth(1) == TokenType::Symbol("(");
-        if latest_window_only {
-            self.advance();
-            self.advance();
-        }
-        let name = self.parse_relation_name("a stream, table or topic")?;
-        if latest_window_only {
-            self.expect_symbol(")")?;
-        }
+        let name = if latest_window_only {
+            self.parse_latest_call()?
+        } else {
+            self.parse_relation_name("a stream, table or topic")?
+        };
 
         let has_time = self.eat_words(&["FOR", "SYSTEM_TIME", "AS", "OF"]);
         let as_of = if has_time {
@@ -400,6 +406,14 @@ impl Parser {
         })
     }
 
+    /// Parses `LATEST(name)`, whose first two tokens the caller has checked, and returns the name.
+    fn parse_latest_call(&mut self) -> Result<Identifier> {
+        self.skip_tokens(2);
+        let name = self.parse_relation_name("a stream, table or topic")?;
+        self.expect_symbol(")")?;
+        Ok(name)
+    }
+
     /// Parses the optional alias of a source. Rejects `FOR SYSTEM_TIME` before or after it.
     fn parse_source_alias(&mut self) -> Result<Option<Identifier>> {
         let is_system_time =
@@ -417,6 +431,7 @@ impl Parser {
         }
     }
 
+    /// Parses `[kind] JOIN source [WITHIN ..] ON condition`. Returns `None` if no join follows.
     fn parse_join(&mut self) -> Result<Option<Join>> {
         let pos = self.token_pos();
         let Some(kind) = self.parse_join_kind()? else {

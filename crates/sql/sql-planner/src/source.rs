@@ -385,7 +385,7 @@ impl FormatDefaults {
     ) -> Result<SerdeLayout> {
         let schema = options.parse_schema_options(side, layout.format)?;
         let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
-        layout.check_columns_supported(options.pos, side == KeyOrValue::Key)?;
+        layout.check_columns_supported(options.pos, side)?;
 
         Ok(layout)
     }
@@ -394,12 +394,12 @@ impl FormatDefaults {
     fn resolve_formats(&self, options: &WithClauseOptions) -> Result<(Format, Format)> {
         let has_registry = self.registry.is_some();
 
-        let key_format = match options.parse_format(true)? {
+        let key_format = match options.parse_format(KeyOrValue::Key)? {
             Some(format) => format.check_registry(options.pos, has_registry)?,
             None => options.apply_delimiter(self.key, "KEY_DELIMITER")?,
         };
 
-        let value_format = match (options.parse_format(false)?, self.value) {
+        let value_format = match (options.parse_format(KeyOrValue::Value)?, self.value) {
             (Some(format), _) => format.check_registry(options.pos, has_registry)?,
             (None, Some(format)) => options.apply_delimiter(format, "VALUE_DELIMITER")?,
             (None, None) => {
@@ -528,19 +528,15 @@ pub(crate) fn build_declared_source(
     let mut columns = resolve_columns(columns, create.is_table, types)?;
     let (key_format, value_format) = defaults.resolve_formats(&options)?;
     if let Some(registry) = defaults.registry_for_inference() {
-        for (side, format) in [
-            (KeyOrValue::Key, key_format),
-            (KeyOrValue::Value, value_format),
-        ] {
-            let subject = SchemaSubject {
-                registry,
-                options: &options,
-                topic,
-                side,
-                format,
-            };
-            subject.infer_columns(&mut columns)?;
-        }
+        let subject = |side, format| SchemaSubject {
+            registry,
+            options: &options,
+            topic,
+            side,
+            format,
+        };
+        subject(KeyOrValue::Key, key_format).infer_columns(&mut columns)?;
+        subject(KeyOrValue::Value, value_format).infer_columns(&mut columns)?;
     }
     check_required_columns(create, &columns, value_format)?;
 
@@ -562,16 +558,22 @@ pub(crate) fn build_declared_source(
         topic_settings: options.topic_settings(create.is_table && window.is_none())?,
         is_read_only: create.read_only,
         is_view: create.is_view,
-        owns_topic: match find_option(&view_settings, OWNS_TOPIC) {
-            Some(option) => option.value == "true",
-            None => create.is_view && topic == name.text,
-        },
+        owns_topic: owns_topic(create, &view_settings, topic),
         time: options.parse_time_column(&columns)?,
         columns,
         key,
         value,
         window,
     })
+}
+
+/// Returns whether dropping the declared view also deletes `topic`. Without the option, that holds for a topic that has
+/// the view's name.
+fn owns_topic(create: &CreateHeader, view_settings: &[WithOption], topic: &str) -> bool {
+    match find_option(view_settings, OWNS_TOPIC) {
+        Some(option) => option.value == "true",
+        None => create.is_view && topic == create.name.text,
+    }
 }
 
 /// Splits the `WITH` clause into the options that only the stored declaration of a view has, and all others.

@@ -286,9 +286,18 @@ impl DateTimeFields {
     }
 }
 
+/// The reason why a date pattern is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("unterminated quote in pattern {pattern:?}")]
+    UnterminatedQuote { pattern: String },
+    #[error("{0} is not valid in a date pattern; put literal text in 'quotes'")]
+    UnknownLetter(char),
+}
+
 impl DateTimePattern {
     /// Parses a pattern. An optional section (`[..]`) that is not closed ends with the pattern.
-    pub(crate) fn new(text: &str) -> Result<DateTimePattern, String> {
+    pub(crate) fn new(text: &str) -> Result<DateTimePattern, PatternError> {
         let mut parts = Vec::new();
         // The optional sections that are open, from the outermost to the innermost.
         let mut open_sections: Vec<Vec<PatternPart>> = Vec::new();
@@ -298,7 +307,11 @@ impl DateTimePattern {
             let part = match ch {
                 '\'' => match read_quoted_text(&mut chars) {
                     Some(quoted) => PatternPart::Text(quoted),
-                    None => return Err(format!("unterminated quote in pattern {text:?}")),
+                    None => {
+                        return Err(PatternError::UnterminatedQuote {
+                            pattern: text.to_owned(),
+                        });
+                    }
                 },
                 '[' => {
                     open_sections.push(Vec::new());
@@ -311,11 +324,7 @@ impl DateTimePattern {
                 'a'..='z' | 'A'..='Z' if PATTERN_LETTERS.contains(ch) => {
                     PatternPart::Field(ch, read_letter_count(ch, &mut chars))
                 }
-                'a'..='z' | 'A'..='Z' => {
-                    return Err(format!(
-                        "{ch} is not valid in a date pattern; put literal text in 'quotes'"
-                    ));
-                }
+                'a'..='z' | 'A'..='Z' => return Err(PatternError::UnknownLetter(ch)),
                 other => PatternPart::Text(other.to_string()),
             };
             open_sections.last_mut().unwrap_or(&mut parts).push(part);
@@ -619,6 +628,7 @@ fn take_field_digits<'t>(
     Some(digits)
 }
 
+/// Stores `digits` as the field for the pattern letter `ch`, repeated `count` times. Returns `None` if they do not fit.
 fn set_numeric_field(
     ch: char,
     count: usize,

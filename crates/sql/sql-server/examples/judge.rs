@@ -234,6 +234,7 @@ fn execute(
         .block_on(ENGINE.plan(&text, context))
         .map_err(|error| SqlError {
             is_unsupported: error.sqlstate == "0A000",
+            is_syntax_error: false,
             message: error.message,
             pos: 0,
             missing_source_name: None,

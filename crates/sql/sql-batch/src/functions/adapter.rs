@@ -51,7 +51,7 @@ impl Adapter {
             .function
             .resolve(&types)
             .or_else(|error| self.function.resolve(&narrowed).map_err(|_| error));
-        call.map_err(DataFusionError::Plan)
+        call.map_err(|error| DataFusionError::Plan(error.to_string()))
     }
 }
 

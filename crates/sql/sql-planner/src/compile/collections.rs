@@ -207,25 +207,37 @@ impl Compiler<'_> {
         let mut ty = unify_typed_items(&mut items, written)?;
 
         for (item, written) in items.iter_mut().zip(written) {
-            let Written::Text(text) = &written.kind else {
-                continue;
-            };
-
-            match ty {
-                Type::Null => ty = Type::String,
-                Type::Int | Type::BigInt | Type::Decimal(..) => {
-                    let Some(number) = parse_number(text) else {
-                        return error_at(written.pos, format!("'{text}' is not a valid {ty}"));
-                    };
-                    ty = ty.common_supertype(&number.ty).unwrap_or(ty);
-                    *item = number;
-                }
-                Type::String => {}
-                _ => *item = self.parse_string_literal(written.pos, text, &ty)?,
+            if let Written::Text(text) = &written.kind {
+                ty = self.adapt_string_literal(written.pos, text, item, ty)?;
             }
         }
 
         Ok((cast_all(items, &ty), ty))
+    }
+
+    /// Converts `item`, which is the string literal `text`, to suit values of type `ty`. Returns their common type,
+    /// which is wider than `ty` if the literal is a number that needs it.
+    fn adapt_string_literal(
+        &self,
+        at: usize,
+        text: &str,
+        item: &mut Expr,
+        ty: Type,
+    ) -> Result<Type> {
+        match ty {
+            Type::Null | Type::String => Ok(Type::String),
+            Type::Int | Type::BigInt | Type::Decimal(..) => {
+                let Some(number) = parse_number(text) else {
+                    return error_at(at, format!("'{text}' is not a valid {ty}"));
+                };
+                *item = number;
+                Ok(ty.common_supertype(&item.ty).unwrap_or(ty))
+            }
+            _ => {
+                *item = self.parse_string_literal(at, text, &ty)?;
+                Ok(ty)
+            }
+        }
     }
 }
 

@@ -141,6 +141,7 @@ impl Compiler<'_> {
         Ok(Expr { kind, ty })
     }
 
+    /// Compiles the body of a lambda whose parameters have the types `parameters`.
     fn compile_lambda(&mut self, written: &Expression, parameters: &[Type]) -> Result<Expr> {
         let Written::Lambda { names, body } = &written.kind else {
             return error_at(written.pos, "expected a lambda, such as x => x + 1");

@@ -78,16 +78,11 @@ impl Compiler<'_> {
         let unit = unit.strip_suffix('S').unwrap_or(&unit);
         let value = self.compile_date_or_time(value)?;
 
-        let supported = match (name, &value.ty) {
-            ("DATE_TRUNC", Type::Time) => {
-                return error_at(at, "DATE_TRUNC requires a TIMESTAMP or DATE, not TIME");
-            }
-            ("DATE_TRUNC", _) => TRUNCATION_UNITS.to_vec(),
-            (_, Type::Time) => TIME_FIELDS.to_vec(),
-            ("EXTRACT", Type::Date) => DATE_FIELDS.to_vec(),
-            // Both lists start with `EPOCH`, which the error message must name only once.
-            _ => [TIME_FIELDS, &DATE_FIELDS[1..]].concat(),
-        };
+        if name == "DATE_TRUNC" && value.ty == Type::Time {
+            return error_at(at, "DATE_TRUNC requires a TIMESTAMP or DATE, not TIME");
+        }
+
+        let supported = supported_units(name, &value.ty);
         if !supported.contains(&unit) {
             let ty = &value.ty;
             let supported = supported.join(", ");
@@ -97,11 +92,11 @@ impl Compiler<'_> {
             );
         }
 
-        let (value, ty) = match (name, unit) {
-            ("DATE_TRUNC", _) => (cast_to(value, &Type::Timestamp), Type::Timestamp),
-            ("DATE_PART", _) => (value, Type::Double),
-            (_, "EPOCH" | "SECOND") => (value, Type::Decimal(19, 3)),
-            _ => (value, Type::Decimal(10, 0)),
+        let ty = calendar_result_type(name, unit);
+        let value = if name == "DATE_TRUNC" {
+            cast_to(value, &Type::Timestamp)
+        } else {
+            value
         };
         let unit = Expr::literal(unit.into(), Type::String);
         Ok(Expr {
@@ -170,5 +165,25 @@ impl Compiler<'_> {
             },
         };
         self.compile_field_access(pos, &parent, field)
+    }
+}
+
+/// Returns the units that the calendar function `name` accepts for a value of type `ty`.
+fn supported_units(name: &str, ty: &Type) -> Vec<&'static str> {
+    match (name, ty) {
+        ("DATE_TRUNC", _) => TRUNCATION_UNITS.to_vec(),
+        (_, Type::Time) => TIME_FIELDS.to_vec(),
+        ("EXTRACT", Type::Date) => DATE_FIELDS.to_vec(),
+        // Both lists start with `EPOCH`, which the error message must name only once.
+        _ => [TIME_FIELDS, &DATE_FIELDS[1..]].concat(),
+    }
+}
+
+fn calendar_result_type(name: &str, unit: &str) -> Type {
+    match (name, unit) {
+        ("DATE_TRUNC", _) => Type::Timestamp,
+        ("DATE_PART", _) => Type::Double,
+        (_, "EPOCH" | "SECOND") => Type::Decimal(19, 3),
+        _ => Type::Decimal(10, 0),
     }
 }

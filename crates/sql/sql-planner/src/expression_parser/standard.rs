@@ -166,19 +166,7 @@ impl Parser {
 
     /// Parses the `OVER` clause of `call`.
     fn parse_over(&mut self, call: Expression) -> Result<ExpressionKind> {
-        let is_aggregate = match &call.kind {
-            ExpressionKind::Call {
-                name, arguments, ..
-            } if name == "ROW_NUMBER" && arguments.is_empty() => false,
-            ExpressionKind::Call { name, .. } if name.ends_with("_BY_OFFSET") => {
-                return error_at(
-                    call.pos,
-                    format!("{name} does not support OVER, which does not order by offset"),
-                );
-            }
-            ExpressionKind::Call { name, .. } if find_aggregate(name).is_some() => true,
-            _ => return error_at(call.pos, UNSUPPORTED_WINDOW_FUNCTION),
-        };
+        let is_aggregate = check_window_function(&call)?;
 
         self.advance();
         self.expect_symbol("(")?;
@@ -281,6 +269,30 @@ impl Parser {
             error_at(self.token_pos(), UNSUPPORTED_WINDOW_FUNCTION)
         }
     }
+}
+
+/// Returns true if `call` is an aggregate that supports `OVER`, and false if it is `ROW_NUMBER()`. Fails otherwise.
+fn check_window_function(call: &Expression) -> Result<bool> {
+    let ExpressionKind::Call {
+        name, arguments, ..
+    } = &call.kind
+    else {
+        return error_at(call.pos, UNSUPPORTED_WINDOW_FUNCTION);
+    };
+
+    if name == "ROW_NUMBER" && arguments.is_empty() {
+        return Ok(false);
+    }
+    if name.ends_with("_BY_OFFSET") {
+        return error_at(
+            call.pos,
+            format!("{name} does not support OVER, which does not order by offset"),
+        );
+    }
+    if find_aggregate(name).is_none() {
+        return error_at(call.pos, UNSUPPORTED_WINDOW_FUNCTION);
+    }
+    Ok(true)
 }
 
 /// Converts uppercase text such as `1 DAY 2 HOURS` to months and milliseconds.

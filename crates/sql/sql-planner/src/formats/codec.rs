@@ -118,6 +118,7 @@ impl SchemaCodec {
         Some(())
     }
 
+    /// Appends a decoded record to `to` as an object with the schema's `fields`.
     fn read_record(
         &self,
         json: &Json,

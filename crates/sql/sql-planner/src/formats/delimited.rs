@@ -16,6 +16,8 @@ pub(super) fn supports_type(ty: &Type) -> bool {
     )
 }
 
+/// Passes the needed fields of a line to `found`, except empty ones, which are `NULL`. Returns `None` unless the line
+/// has one field for each column, and each needed field has its column's type.
 pub(super) fn decode_line(
     bytes: &[u8],
     delimiter: char,
@@ -83,6 +85,7 @@ fn parse_field(text: &str, ty: &Type) -> Option<Value> {
     })
 }
 
+/// Joins `values` into one line. `NULL` and nested values become empty fields.
 pub(super) fn encode_line(
     values: &[Value],
     delimiter: char,

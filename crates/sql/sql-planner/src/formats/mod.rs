@@ -308,8 +308,9 @@ impl SerdeLayout {
     }
 
     /// Checks that the format can represent the columns.
-    pub(crate) fn check_columns_supported(&self, at: usize, is_key: bool) -> Result<()> {
-        let side = if is_key { "key" } else { "value" };
+    pub(crate) fn check_columns_supported(&self, at: usize, side: KeyOrValue) -> Result<()> {
+        let is_key = side == KeyOrValue::Key;
+        let side = side.name();
         let columns = &self.columns;
 
         if is_key && let Some((name, ty)) = columns.iter().find(|(_, ty)| has_map(ty)) {
@@ -429,6 +430,21 @@ impl SerdeLayout {
         &self,
         values: &[Value],
     ) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+        self.check_ranges(values)?;
+
+        let schemas = match &self.schemas {
+            Some(schemas) if !self.columns.is_empty() => schemas,
+            _ => return Ok(self.encode_without_schema(values)),
+        };
+        self.encode_with_schema(schemas, values).map_err(|reason| {
+            let subject = &schemas.subject;
+            format!("failed to serialize a record with the schema of subject {subject}: {reason}")
+                .into()
+        })
+    }
+
+    /// Checks that each value can be read back as the type of its column.
+    fn check_ranges(&self, values: &[Value]) -> std::result::Result<(), FormatError> {
         for ((name, ty), value) in self.columns.iter().zip(values) {
             if !value.is_in_range_of(ty) {
                 return Err(FormatError::from(format!(
@@ -437,29 +453,23 @@ impl SerdeLayout {
                 )));
             }
         }
+        Ok(())
+    }
 
-        let schemas = match &self.schemas {
-            Some(schemas) if !self.columns.is_empty() => schemas,
-            _ => return Ok(self.encode_without_schema(values)),
-        };
-        let in_subject = |reason: String| {
-            format!(
-                "failed to serialize a record with the schema of subject {}: {reason}",
-                schemas.subject
-            )
-        };
-
-        let target = schemas
-            .resolve_write_codec()
-            .map_err(|error| in_subject(error.into()))?;
+    /// Serializes column values with the writer schema of `schemas`, after its wire format prefix.
+    fn encode_with_schema(
+        &self,
+        schemas: &TopicSchemas,
+        values: &[Value],
+    ) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+        let target = schemas.resolve_write_codec()?;
         let data = match &self.columns[..] {
             // If a single column is written as a bare value and is `NULL`, produce a null key or value, as Kafka's
             // serializers do.
             [_] if !self.wraps_single_value && values[0].is_null() => return Ok(None),
-            [(_, ty)] if !self.wraps_single_value => target.codec.write_value(&values[0], ty),
-            columns => target.codec.write_columns(columns, values),
+            [(_, ty)] if !self.wraps_single_value => target.codec.write_value(&values[0], ty)?,
+            columns => target.codec.write_columns(columns, values)?,
         };
-        let data = data.map_err(|error| in_subject(error.into()))?;
 
         Ok(Some([target.prefix.as_slice(), &data].concat()))
     }

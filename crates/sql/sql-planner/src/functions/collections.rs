@@ -179,6 +179,8 @@ fn to_distinct_array<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
     distinct.into()
 }
 
+/// Returns the numbers from the first argument to the second, inclusive, in steps of the optional third. Returns `None`
+/// if the steps never reach the end, or if there are too many.
 fn generate_series(arguments: &[Value], ty: &Type) -> Option<Value> {
     let from = i64_arg(arguments, 0)?;
     let to = i64_arg(arguments, 1)?;

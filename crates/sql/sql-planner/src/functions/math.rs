@@ -177,11 +177,13 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
     if let Value::Double(number) = arguments[0]
         && !number.is_finite()
     {
-        return if arguments.len() > 1 {
-            Some(number.into())
+        // NaN and the infinities have no decimal form. Without a number of places, the result is a BIGINT.
+        let has_places = arguments.len() > 1;
+        return Some(if has_places {
+            number.into()
         } else {
-            Some(Value::BigInt(number as i64))
-        };
+            Value::BigInt(number as i64)
+        });
     }
 
     let number = to_decimal(&arguments[0])?;

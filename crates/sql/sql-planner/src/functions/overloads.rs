@@ -31,14 +31,7 @@ fn match_overload(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
     let (parameters, result) = form.split_once("->")?;
     let parameters = split_top_level(parameters);
 
-    // An optional parameter ends with `?`, and a variadic one with `..`.
-    let required_count = parameters
-        .iter()
-        .filter(|parameter| !parameter.ends_with(['?', '.']))
-        .count();
-    let is_variadic = parameters.last().is_some_and(|last| last.ends_with(".."));
-    let has_too_many = arguments.len() > parameters.len() && !is_variadic;
-    if arguments.len() < required_count || has_too_many {
+    if !accepts_argument_count(&parameters, arguments.len()) {
         return None;
     }
 
@@ -61,6 +54,17 @@ fn match_overload(form: &str, arguments: &[Type]) -> Option<(u32, Signature)> {
         result: substitute_bindings(&parse_type_pattern(result.trim()), &bindings),
     };
     Some((cost, signature))
+}
+
+/// Returns whether an overload with these `parameters` can take `count` arguments.
+fn accepts_argument_count(parameters: &[&str], count: usize) -> bool {
+    // An optional parameter ends with `?`, and a variadic one with `..`.
+    let required_count = parameters
+        .iter()
+        .filter(|parameter| !parameter.ends_with(['?', '.']))
+        .count();
+    let is_variadic = parameters.last().is_some_and(|last| last.ends_with(".."));
+    count >= required_count && (is_variadic || count <= parameters.len())
 }
 
 /// Splits at commas outside angle brackets.
@@ -86,6 +90,7 @@ fn split_top_level(text: &str) -> Vec<&str> {
     parts
 }
 
+/// Parses a type in the signature of a built-in function. Any other name is a type variable, named by a capital letter.
 fn parse_type_pattern(text: &str) -> TypePattern {
     if let Some(item) = type_parameters(text, "ARRAY") {
         return TypePattern::Array(Box::new(parse_type_pattern(item)));

@@ -658,19 +658,16 @@ fn encode_bytes(bytes: &[u8], encoding: &str) -> Option<String> {
     match encoding.to_ascii_lowercase().as_str() {
         "hex" => Some(encode_hex(bytes)),
         "utf8" => Some(String::from_utf8_lossy(bytes).into_owned()),
-        "ascii" => Some(
-            bytes
-                .iter()
-                .map(|byte| {
-                    if byte.is_ascii() {
-                        char::from(*byte)
-                    } else {
-                        '\u{fffd}'
-                    }
-                })
-                .collect(),
-        ),
+        "ascii" => Some(bytes.iter().copied().map(ascii_or_replacement).collect()),
         "base64" => Some(encode_base64(bytes)),
         _ => None,
+    }
+}
+
+fn ascii_or_replacement(byte: u8) -> char {
+    if byte.is_ascii() {
+        char::from(byte)
+    } else {
+        char::REPLACEMENT_CHARACTER
     }
 }

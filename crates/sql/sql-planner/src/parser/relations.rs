@@ -2,7 +2,7 @@
 
 use super::Parser;
 use crate::ast::{DropRelation, RelationKind, Statement};
-use crate::error::{Result, coded_error_at, error_at};
+use crate::error::{Result, SqlError, coded_error_at, error_at};
 use crate::names::{Identifier, fold_lowercase};
 use crate::plain_view::{
     DECLARATION_VERSION, PlainView, PlainViewColumn, ViewDefinition, ViewInput,
@@ -12,17 +12,12 @@ use crate::script::scan_tokens;
 /// Parses `CREATE [OR REPLACE] VIEW`, or returns `None` if `text` is another statement. The query is not tokenized,
 /// because it is in PostgreSQL's dialect.
 pub(crate) fn parse_create_view(text: &str) -> Result<Option<ViewDefinition>> {
-    let starts_with = |words: &[&str]| {
-        let mut tokens = scan_tokens(text);
-        words
-            .iter()
-            .all(|word| tokens.next().is_some_and(|token| token.is(word)))
-    };
-    let or_replace = starts_with(&["CREATE", "OR", "REPLACE", "VIEW"]);
-    if !or_replace && !starts_with(&["CREATE", "VIEW"]) {
+    let or_replace = starts_with_words(text, &["CREATE", "OR", "REPLACE", "VIEW"]);
+    if !or_replace && !starts_with_words(text, &["CREATE", "VIEW"]) {
         return Ok(None);
     }
 
+    // The header ends with the first `AS`. The tokens that remain after it are the query.
     let mut tokens = scan_tokens(text).take_while(|token| !token.is(";"));
     let header_end = tokens
         .find(|token| token.is("AS"))
@@ -33,7 +28,7 @@ pub(crate) fn parse_create_view(text: &str) -> Result<Option<ViewDefinition>> {
     let (name, column_names) = header.map_err(|error| parser.with_supported_form(error, 0))?;
 
     let Some(first) = tokens.next() else {
-        return error_at(header_end, "syntax error: expected a query after AS");
+        return Err(SqlError::syntax(header_end, "expected a query after AS"));
     };
     let last = tokens.last().unwrap_or(first);
 
@@ -44,6 +39,13 @@ pub(crate) fn parse_create_view(text: &str) -> Result<Option<ViewDefinition>> {
         column_names,
         query: text[first.pos..last.pos + last.text.len()].to_owned(),
     }))
+}
+
+fn starts_with_words(text: &str, words: &[&str]) -> bool {
+    let mut tokens = scan_tokens(text);
+    words
+        .iter()
+        .all(|word| tokens.next().is_some_and(|token| token.is(word)))
 }
 
 impl Parser {

@@ -50,27 +50,11 @@ impl<'a> ViewStatement<'a> {
         };
         reject_streaming_clauses(query)?;
 
-        let mut parser = Parser::new(&text[..tokens[as_index].pos])?;
-        let name = parser.parse_view_name()?;
-        let if_not_exists = tokens[..as_index]
-            .windows(3)
-            .any(|run| starts_with(run, &["IF", "NOT", "EXISTS"]));
-        let column_names = parser.parse_view_column_names()?;
-        let settings = parser.parse_view_options()?;
-
-        let header = CreateHeader {
-            name,
-            is_table: false,
-            or_replace: false,
-            if_not_exists,
-            read_only: false,
-            is_view: true,
-            settings,
-        };
+        let header = parse_header(&text[..tokens[as_index].pos], &tokens[..as_index])?;
         Ok(Some(ViewStatement {
             is_explain,
-            header,
-            column_names,
+            header: header.create,
+            column_names: header.column_names,
             select: &text[first.pos..last.pos + last.text.len()],
             select_position: first.pos,
         }))
@@ -144,6 +128,37 @@ fn trim_query<'t, 'a>(mut tokens: &'t [ScriptToken<'a>]) -> Result<&'t [ScriptTo
         tokens = &tokens[..tokens.len() - 2];
     }
     Ok(tokens)
+}
+
+/// The part of `CREATE MATERIALIZED VIEW` before `AS`.
+struct ViewHeader {
+    create: CreateHeader,
+    column_names: Vec<String>,
+}
+
+/// Parses the part of a statement before `AS`, given as both its `text` and its `tokens`.
+fn parse_header(text: &str, tokens: &[ScriptToken<'_>]) -> Result<ViewHeader> {
+    let mut parser = Parser::new(text)?;
+    let name = parser.parse_view_name()?;
+    let if_not_exists = tokens
+        .windows(3)
+        .any(|run| starts_with(run, &["IF", "NOT", "EXISTS"]));
+    let column_names = parser.parse_view_column_names()?;
+    let settings = parser.parse_view_options()?;
+
+    let create = CreateHeader {
+        name,
+        is_table: false,
+        or_replace: false,
+        if_not_exists,
+        read_only: false,
+        is_view: true,
+        settings,
+    };
+    Ok(ViewHeader {
+        create,
+        column_names,
+    })
 }
 
 /// Rejects the clauses that make a continuous query leave out rows. A bounded query ignores some of them.

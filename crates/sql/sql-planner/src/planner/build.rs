@@ -148,28 +148,30 @@ pub(crate) fn add_plan_to_topology(
 /// has elements, padding shorter arrays with `NULL`. `width` is the number of input columns.
 fn apply_table_functions(events: &RowStream, calls: Vec<Expr>, width: usize) -> RowStream {
     events.flat_map_values(move |_, row| {
-        let (input, arrays): (Vec<Value>, Vec<Vec<Value>>) = match row {
-            Some(Row(input)) => {
-                let arrays = calls.iter().map(|call| eval_table_function(call, input));
-                (input.clone(), arrays.collect())
-            }
-            // A record without a value produces no rows.
-            None => (Vec::new(), Vec::new()),
-        };
+        // A record without a value has no arrays, and therefore produces no rows.
+        let mut input = Vec::new();
+        let mut arrays = Vec::new();
+        if let Some(Row(values)) = row {
+            input.clone_from(values);
+            arrays.extend(calls.iter().map(|call| eval_table_function(call, values)));
+        }
 
         let row_count = arrays.iter().map(Vec::len).max().unwrap_or(0);
-        (0..row_count).map(move |index| {
-            let mut output = input.clone();
-            // The row is empty if the query uses none of its columns, but the results must follow all of them.
-            output.resize(width, Value::Null);
-            output.extend(
-                arrays
-                    .iter()
-                    .map(|items| items.get(index).cloned().unwrap_or_default()),
-            );
-            Some(Row(output))
-        })
+        (0..row_count).map(move |index| Some(append_elements(&input, width, &arrays, index)))
     })
+}
+
+/// Returns `input` with the element at `index` of each array as further columns, or `NULL` if an array is too short.
+fn append_elements(input: &[Value], width: usize, arrays: &[Vec<Value>], index: usize) -> Row {
+    let mut output = input.to_vec();
+    // The row is empty if the query uses none of its columns, but the results must follow all of them.
+    output.resize(width, Value::Null);
+    output.extend(
+        arrays
+            .iter()
+            .map(|items| items.get(index).cloned().unwrap_or_default()),
+    );
+    Row(output)
 }
 
 /// Returns the values that a table function produces for `row`. A call that fails produces none.
@@ -230,6 +232,7 @@ impl PlanTopologyBuilder<'_> {
         built
     }
 
+    /// Builds the steps of a query before its projection: `FROM`, `WHERE`, table functions and `GROUP BY`.
     fn build_plan(&mut self, plan: &Plan) -> ResultRows {
         let flow = self
             .build_relation(&plan.relation)
@@ -325,6 +328,7 @@ impl PlanTopologyBuilder<'_> {
         })
     }
 
+    /// Reads a declared stream as events, or a declared table as rows. Only the `used` columns are decoded.
     fn build_source(&mut self, source: &Arc<Source>, used: &[bool]) -> StreamOrTable {
         let mut events = self.read_source(source, used);
 
@@ -353,30 +357,18 @@ impl PlanTopologyBuilder<'_> {
             unreachable!("LATEST applies only to tables")
         };
 
-        let index_of = |name: &str| {
-            let index = windows
-                .columns
-                .iter()
-                .position(|column| column.name == name);
-            index.expect("windowed rows should have both pseudocolumns")
-        };
-        let time_column = index_of(PSEUDO_COLUMNS[0]);
-        let start_column = index_of(PSEUDO_COLUMNS[3]);
+        let [row_time, _, _, window_start, _] = PSEUDO_COLUMNS;
+        let time_column = pseudocolumn_index(windows, row_time);
+        let start_column = pseudocolumn_index(windows, window_start);
 
         let key_decoder = KeyRowDecoder::new(windows);
         let by_key = rows
             .to_stream()
             .map(move |key, row| remove_window(&key_decoder, key, row.as_ref()).unzip());
 
-        let keep_newest = move |_: &SerializedKey, row: &Option<Row>, newest: Row| {
-            // The aggregate's initial value is an empty row. An equal start is an update of the newest window.
-            let is_first = newest.0.is_empty();
-            match row {
-                Some(row) if is_first || row.0[start_column] >= newest.0[start_column] => {
-                    row.clone()
-                }
-                _ => newest,
-            }
+        let keep_newest = move |_: &SerializedKey, row: &Option<Row>, newest: Row| match row {
+            Some(row) if replaces_newest_window(row, &newest, start_column) => row.clone(),
+            _ => newest,
         };
         let store = self.next_store_name("latest");
         let newest = by_key
@@ -412,44 +404,30 @@ impl PlanTopologyBuilder<'_> {
             return flow;
         }
 
-        // If the other side keeps its windowed keys, the new keys need their windows too.
-        let keeps_window = !join.needs_rekey[1 - side] && join.left.window == join.right.window;
-        let window = if keeps_window { relation.window } else { None };
-        let layout = join.key.clone();
-        let key_exprs = join.join_key_exprs[side].clone();
-        let new_key = move |old: Option<&SerializedKey>, row: &[Value]| {
-            let mut key = eval_key(&layout, &key_exprs, row)?;
-            if window.is_some() {
-                let old = old?;
-                let (bare, _) = split_window_suffix(old, window)?;
-                key.extend_from_slice(&old[bare.len()..]);
-            }
-            Some(key)
-        };
+        let rekeying = Rekeying::for_side(join, side);
 
         match flow {
-            StreamOrTable::Events(events) => StreamOrTable::Events(
-                events.select_key(move |old, row| new_key(old, &row.as_ref()?.0)),
-            ),
+            StreamOrTable::Events(events) => {
+                StreamOrTable::Events(events.select_key(move |old_key, row| {
+                    let Row(row) = row.as_ref()?;
+                    rekeying.new_key(old_key, row)
+                }))
+            }
             StreamOrTable::Rows(rows) => {
-                // A tombstone has no row to evaluate, so its join key is computed from the columns decoded from its
-                // record key.
                 let keys = KeyRowDecoder::new(relation);
-                let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
-                    let new = match row {
-                        Some(row) => new_key(old, &row.0),
-                        None => {
-                            let key_row = old.and_then(|old| keys.decode_row(old));
-                            key_row.and_then(|key_row| new_key(old, &key_row))
-                        }
+                let moved = rows.to_stream().map(move |old_key, row: &Option<Row>| {
+                    let new_key = match row {
+                        Some(Row(row)) => rekeying.new_key(old_key, row),
+                        None => rekeying.new_tombstone_key(old_key, &keys),
                     };
-                    (new, row.clone())
+                    (new_key, row.clone())
                 });
                 StreamOrTable::Rows(moved.to_table(self.next_store_name("rekeyed")))
             }
         }
     }
 
+    /// Builds both sides of a join, and the operator that suits their kinds.
     fn build_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
         let joiner = RowJoiner::new(join);
         let combine = move |left: Option<&Row>, right: Option<&Row>| joiner.join(left, right);
@@ -667,11 +645,7 @@ fn aggregate_windows(
     } else {
         EmitStrategy::OnWindowUpdate
     };
-    let grace = |size: Duration| match window.grace {
-        Some(grace) => grace,
-        None if group.emits_final => Duration::ZERO,
-        None => DEFAULT_SIZE_PLUS_GRACE.saturating_sub(size),
-    };
+    let grace = |size: Duration| grace_period(window.grace, size, group);
 
     match window.window_kind {
         WindowKind::Tumbling(size) => groups
@@ -696,6 +670,71 @@ fn aggregate_windows(
                 .emit_strategy(emit)
                 .aggregate_with_index(start, add, merge, index, store)
         }
+    }
+}
+
+/// Returns the grace period of a window of `size`: the `declared` one, or else the default for the query's `EMIT`.
+fn grace_period(declared: Option<Duration>, size: Duration, group: &GroupByStep) -> Duration {
+    match declared {
+        Some(grace) => grace,
+        None if group.emits_final => Duration::ZERO,
+        None => DEFAULT_SIZE_PLUS_GRACE.saturating_sub(size),
+    }
+}
+
+fn pseudocolumn_index(windows: &Relation, name: &str) -> usize {
+    let index = windows
+        .columns
+        .iter()
+        .position(|column| column.name == name);
+    index.expect("windowed rows should have both pseudocolumns")
+}
+
+/// Returns whether `row` belongs to the window of `newest` or to a later one.
+fn replaces_newest_window(Row(row): &Row, Row(newest): &Row, start_column: usize) -> bool {
+    // The aggregate's initial value is an empty row.
+    newest.is_empty() || row[start_column] >= newest[start_column]
+}
+
+/// Computes the join key of the records of a side that is not keyed by it.
+struct Rekeying {
+    layout: SerdeLayout,
+    key_exprs: Vec<Expr>,
+    /// The type of the window that moves from the end of the old key to the end of the new one.
+    window: Option<KeyWindowType>,
+}
+
+impl Rekeying {
+    fn for_side(join: &JoinedRelation, side: usize) -> Rekeying {
+        // If the other side keeps its windowed keys, the new keys need their windows too.
+        let other_side = 1 - side;
+        let keeps_window = !join.needs_rekey[other_side] && join.left.window == join.right.window;
+
+        Rekeying {
+            layout: join.key.clone(),
+            key_exprs: join.join_key_exprs[side].clone(),
+            window: if keeps_window { join.left.window } else { None },
+        }
+    }
+
+    fn new_key(&self, old_key: Option<&SerializedKey>, row: &[Value]) -> Option<SerializedKey> {
+        let mut key = eval_key(&self.layout, &self.key_exprs, row)?;
+        if self.window.is_some() {
+            let old_key = old_key?;
+            let (bare, _) = split_window_suffix(old_key, self.window)?;
+            key.extend_from_slice(&old_key[bare.len()..]);
+        }
+        Some(key)
+    }
+
+    /// Computes the join key of a tombstone, which has no row, from the columns of its record key.
+    fn new_tombstone_key(
+        &self,
+        old_key: Option<&SerializedKey>,
+        keys: &KeyRowDecoder,
+    ) -> Option<SerializedKey> {
+        let key_row = keys.decode_row(old_key?)?;
+        self.new_key(old_key, &key_row)
     }
 }
 

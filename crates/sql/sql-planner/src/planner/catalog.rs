@@ -2,12 +2,12 @@
 
 use crate::ast::{
     AssertStatement, ColumnDefinition, CreateHeader, DeclaredColumnRole, FromClause, QueryControl,
-    Select, Statement,
+    Select, Statement, WithOption,
 };
 use crate::compile::{UserDefinedTypes, suggest_name};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
-use crate::formats::{Format, Registry, SchemaLookup};
+use crate::formats::{Format, KeyOrValue, Registry, SchemaLookup};
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
 use crate::names::{Identifier, TypeName, stored_name};
 use crate::parser::{Parser, ViewStatement, parse_create_view};
@@ -494,6 +494,7 @@ impl Catalog {
         }
     }
 
+    /// Executes `CREATE TYPE`.
     fn create_type(
         &mut self,
         name: &Identifier,
@@ -575,6 +576,7 @@ impl Catalog {
         }
     }
 
+    /// Executes `CREATE STREAM` or `CREATE TABLE` without a query. A materialized view has this form only when stored.
     fn create_source(
         &mut self,
         create: &CreateHeader,
@@ -682,7 +684,7 @@ impl Catalog {
         altered.value = source.value.with_columns(value_columns);
         altered
             .value
-            .check_columns_supported(name.position, false)?;
+            .check_columns_supported(name.position, KeyOrValue::Value)?;
 
         self.sources.insert(name.text.clone(), Arc::new(altered));
         Ok(StatementOutcome::Done(format!(
@@ -712,6 +714,7 @@ impl Catalog {
         })
     }
 
+    /// Executes `ASSERT`. An assertion about a record is returned to the caller, which can read the topic.
     fn execute_assert(&self, assert: AssertStatement) -> Result<StatementOutcome> {
         match assert {
             AssertStatement::Values {
@@ -730,23 +733,32 @@ impl Catalog {
                 is_table,
                 columns,
                 settings,
-            } => {
-                let source = self.lookup_source(&name)?;
-                let expected = resolve_columns(&columns, is_table, &self.types)?;
-                if source.is_table != is_table || !are_same_columns(&source.columns, &expected) {
-                    return error_at(
-                        name.position,
-                        format!("{} has {}", name.text, source.format_columns()),
-                    );
-                }
-
-                source.check_has_options(&WithClauseOptions::new(name.position, &settings)?)?;
-                Ok(StatementOutcome::Done(format!(
-                    "{} matches the assertion",
-                    name.text
-                )))
-            }
+            } => self.assert_source(&name, is_table, &columns, &settings),
         }
+    }
+
+    /// Checks that the source `name` has this kind, these columns and these options.
+    fn assert_source(
+        &self,
+        name: &Identifier,
+        is_table: bool,
+        columns: &[ColumnDefinition],
+        settings: &[WithOption],
+    ) -> Result<StatementOutcome> {
+        let source = self.lookup_source(name)?;
+        let expected = resolve_columns(columns, is_table, &self.types)?;
+        if source.is_table != is_table || !are_same_columns(&source.columns, &expected) {
+            return error_at(
+                name.position,
+                format!("{} has {}", name.text, source.format_columns()),
+            );
+        }
+
+        source.check_has_options(&WithClauseOptions::new(name.position, settings)?)?;
+        Ok(StatementOutcome::Done(format!(
+            "{} matches the assertion",
+            name.text
+        )))
     }
 }
 

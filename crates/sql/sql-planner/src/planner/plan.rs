@@ -233,6 +233,7 @@ fn plan_select(
         is_persistent,
     };
     let mut select_list = wildcards.expand(&select.items)?;
+    // The select list of a grouped query is evaluated for each group, so columns of the input cannot serve it.
     let per_row_items: &mut [ExpandedItem] = if is_grouped {
         &mut []
     } else {
@@ -364,6 +365,15 @@ fn position_to_index(pos: usize, number: i32, count: usize) -> Result<usize> {
             pos,
             format!("column position {number} is out of range; the number of columns is {count}"),
         ),
+    }
+}
+
+/// Returns whether `key`, an expression of `PARTITION BY`, is neither `NULL` nor one of `columns`.
+fn needs_own_column(key: &Expression, columns: &[&Column]) -> bool {
+    match &key.kind {
+        Written::Null => false,
+        Written::Column { name, .. } => columns.iter().all(|column| column.name != *name),
+        _ => true,
     }
 }
 
@@ -516,15 +526,9 @@ impl WildcardContext<'_> {
     fn expand_wildcard(&self, pos: usize, table: Option<&str>, expanded: &mut Vec<ExpandedItem>) {
         let columns = self.wildcard_columns(table);
 
-        // Make `*` cover the whole new key, by adding each `PARTITION BY` expression that is not already a source
-        // column.
+        // `*` must cover the whole new key.
         for key in self.partition {
-            let is_missing = match &key.kind {
-                Written::Null => false,
-                Written::Column { name, .. } => columns.iter().all(|column| column.name != *name),
-                _ => true,
-            };
-            if is_missing {
+            if needs_own_column(key, &columns) {
                 expanded.push(ExpandedItem {
                     pos,
                     name: self.default_column_name(key),
@@ -636,25 +640,13 @@ impl SelectList {
         let mut selected: Vec<ResultColumn> = Vec::new();
         let mut next_generated_number = 0;
 
-        for ExpandedItem {
-            pos,
-            name,
-            expression: written,
-        } in &self.items
-        {
-            let mut compiler = Compiler::new(columns, &self.types, self.clock);
-            compiler.call_resolver = Some(&mut *calls);
-            let value = compiler.compile(written)?;
-            if value.ty == Type::Null {
-                return error_at(
-                    written.pos,
-                    "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)",
-                );
-            }
+        for item in &self.items {
+            let written = &item.expression;
+            let value = self.compile_item(written, columns, calls)?;
 
             let is_key = self.new_key.contains(&value);
             let is_field = matches!(written.kind, Written::Field(..));
-            let name = match name {
+            let name = match &item.name {
                 Some(name) if is_field && !is_key => unused_field_name(name, columns, &selected),
                 Some(name) => name.clone(),
                 None => generate_column_name(columns, &mut next_generated_number),
@@ -668,17 +660,36 @@ impl SelectList {
             }
             if selected.iter().any(|column| column.name == name) {
                 let message = format!("duplicate column name {name}; add an alias: .. AS {name}_2");
-                return error_at(*pos, message);
+                return error_at(item.pos, message);
             }
 
             selected.push(ResultColumn {
-                pos: *pos,
+                pos: item.pos,
                 name,
                 value,
             });
         }
 
         Ok(selected)
+    }
+
+    /// Compiles a selected expression. Fails if it has no type.
+    fn compile_item(
+        &self,
+        written: &Expression,
+        columns: &[Column],
+        calls: &mut dyn CallResolver,
+    ) -> Result<Expr> {
+        let mut compiler = Compiler::new(columns, &self.types, self.clock);
+        compiler.call_resolver = Some(&mut *calls);
+        let value = compiler.compile(written)?;
+        if value.ty == Type::Null {
+            return error_at(
+                written.pos,
+                "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)",
+            );
+        }
+        Ok(value)
     }
 }
 
@@ -720,6 +731,8 @@ struct TableFunctionCalls {
 }
 
 impl CallResolver for TableFunctionCalls {
+    /// Records a call of a table function, and returns the column that will hold its results. Returns `None` for any
+    /// other expression.
     fn resolve_call(
         &mut self,
         compiler: &mut Compiler<'_>,

@@ -14,6 +14,7 @@ use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
 use crate::view::ViewDataflow;
+use std::borrow::Cow;
 use std::sync::Arc;
 use streams_dsl::{
     Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology,
@@ -61,6 +62,8 @@ fn query_id(into: &Source, identity: &[u8]) -> String {
 }
 
 impl PersistentQuery {
+    /// Creates a continuous query. Its ID depends on the statement, the schema of its input and the layout of its
+    /// state.
     pub(crate) fn new(
         kind: &'static str,
         statement: &str,
@@ -305,6 +308,27 @@ impl ResultWriter {
         }
     }
 
+    /// Returns the output key of a result. In the common case it equals the input key, which is then not copied.
+    fn output_key<'k, K: MaybeWindowedKey>(
+        &self,
+        key: Option<&'k K>,
+        value: Option<&Row>,
+    ) -> Result<Option<Cow<'k, SerializedKey>>, StreamsTaskError> {
+        let input_key = key.map(MaybeWindowedKey::key);
+
+        let new_key = match (&self.key, key) {
+            (OutputKey::Unchanged, _) if self.window.is_none() => {
+                return Ok(input_key.map(Cow::Borrowed));
+            }
+            (OutputKey::Computed(layout, key_exprs), _) => {
+                self.compute_key(layout, key_exprs, input_key, value)?
+            }
+            (OutputKey::None, _) | (_, None) => None,
+            (_, Some(key)) => self.encode_key(key.key(), key.window())?,
+        };
+        Ok(new_key.map(Cow::Owned))
+    }
+
     /// Returns the output key for a result key. `window` is the result's window, if `key` does not end with it.
     fn encode_key(
         &self,
@@ -452,32 +476,15 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
     type Key = Option<Vec<u8>>;
     type Value = Option<Vec<u8>>;
 
+    /// Forwards a result as a record of the output topic, or skips it if its timestamp is invalid.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, Option<Row>>,
     ) -> Result<(), StreamsTaskError> {
         let writer = &*self.writer;
-        let input_key = record.key.map(MaybeWindowedKey::key);
-
-        // In the common case the output key equals the input key, so forward the input bytes without copying them.
-        let keeps_key = matches!(writer.key, OutputKey::Unchanged) && writer.window.is_none();
-        let new_key = match &writer.key {
-            OutputKey::None => None,
-            OutputKey::Unchanged if keeps_key => None,
-            OutputKey::Computed(layout, key_exprs) => {
-                writer.compute_key(layout, key_exprs, input_key, record.value.as_ref())?
-            }
-            _ => match record.key {
-                Some(key) => writer.encode_key(key.key(), key.window())?,
-                None => None,
-            },
-        };
-        let key = if keeps_key {
-            input_key
-        } else {
-            new_key.as_ref()
-        };
+        let key = writer.output_key(record.key, record.value.as_ref())?;
+        let key = key.as_deref();
 
         // A record without a value is forwarded as a tombstone.
         let Some(Row(row)) = record.value else {
@@ -642,6 +649,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for ResultRowProcessor {
     type Key = Option<Vec<u8>>;
     type Value = Option<Row>;
 
+    /// Forwards the selected columns of a result, with its window appended to its key.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,

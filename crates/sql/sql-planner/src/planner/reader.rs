@@ -108,6 +108,7 @@ impl SourceReader {
         SourceReader::with_columns(source, &used_columns, time, rewrites_key)
     }
 
+    /// Creates a reader that materializes the `used` columns. `time` is the index of the timestamp column.
     fn with_columns(
         source: Arc<Source>,
         used: &[bool],

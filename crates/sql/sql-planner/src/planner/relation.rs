@@ -4,7 +4,7 @@ use crate::ast::{FromClause, Join, JoinKind, WithinClause};
 use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
-use crate::formats::{Format, SerdeLayout};
+use crate::formats::{Format, KeyOrValue, SerdeLayout};
 use crate::planner::plan::{Plan, has_column};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use crate::types::Type;
@@ -292,17 +292,25 @@ impl Relation {
         }
         self.check_table_lookup(join.pos, right, key_exprs)?;
 
-        let keeps_unmatched_right = matches!(join.kind, JoinKind::Full | JoinKind::Right);
-        if !self.is_table {
-            if keeps_unmatched_right {
-                return error_at(
-                    join.pos,
-                    "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
-                );
-            }
-            return Ok(JoinStrategy::StreamTable);
+        if self.is_table {
+            return self.choose_table_join_strategy(join, right, key_exprs);
         }
+        if matches!(join.kind, JoinKind::Full | JoinKind::Right) {
+            return error_at(
+                join.pos,
+                "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN",
+            );
+        }
+        Ok(JoinStrategy::StreamTable)
+    }
 
+    /// Chooses between a primary-key join and a foreign-key join of this table with the table `right`.
+    fn choose_table_join_strategy(
+        &self,
+        join: &Join,
+        right: &Relation,
+        key_exprs: &[Vec<Expr>; 2],
+    ) -> Result<JoinStrategy> {
         // Use a primary-key join only if both sides have the same window type. If only the left side is windowed, a
         // foreign-key join is needed instead, because many left rows (one per window of a key) match the same right
         // row.
@@ -310,7 +318,9 @@ impl Relation {
             return Ok(JoinStrategy::TableTable);
         }
 
-        if keeps_unmatched_right {
+        if matches!(join.kind, JoinKind::Full | JoinKind::Right) {
+            let left_name = &self.columns[0].table;
+            let right_name = &right.columns[0].table;
             let message = format!(
                 "a foreign-key join cannot be RIGHT or FULL, because unmatched rows of {right_name} have no key in \
                  {left_name}; use JOIN or LEFT JOIN"
@@ -543,28 +553,8 @@ impl JoinKey {
         // looked up by its own key.
         let right_leads = can_keep_key[RIGHT] && (right.is_table || !can_keep_key[LEFT]);
         let lead = if right_leads { RIGHT } else { LEFT };
-        let mut layout = sides[lead].key.clone();
-        layout.columns = numbered_key_columns(&key_exprs[lead]);
-        layout.wraps_single_value = layout.columns.len() != 1;
-
-        if can_keep_key[lead] && layout.wraps_single_value {
-            // The bytes of a JSON key contain the names of its columns, so the other side must use the same ones.
-            let lead_columns = &sides[lead].key.columns;
-            for ((name, _), (lead_name, _)) in layout.columns.iter_mut().zip(lead_columns) {
-                name.clone_from(lead_name);
-            }
-        }
-
-        let needs_json =
-            layout.format == Format::None || layout.check_columns_supported(pos, true).is_err();
-        if needs_json {
-            if can_keep_key[lead] {
-                // Report the columns that the lead side's own format cannot represent.
-                layout.check_columns_supported(pos, true)?;
-            }
-            layout.format = Format::Json;
-            layout.check_columns_supported(pos, true)?;
-        }
+        let layout =
+            JoinKey::layout_from_lead(pos, sides[lead], &key_exprs[lead], can_keep_key[lead])?;
 
         let needs_rekey = [LEFT, RIGHT]
             .map(|side| !can_keep_key[side] || !sides[side].key.has_same_encoding(&layout));
@@ -574,6 +564,37 @@ impl JoinKey {
             needs_rekey,
             window,
         })
+    }
+
+    /// Returns a layout for the values of `key_exprs` in the key format of `lead`, or in JSON if that format cannot
+    /// represent them. `keeps_key` says that `lead` is already keyed by these values.
+    fn layout_from_lead(
+        pos: usize,
+        lead: &Relation,
+        key_exprs: &[Expr],
+        keeps_key: bool,
+    ) -> Result<SerdeLayout> {
+        let mut layout = lead.key.clone();
+        layout.columns = numbered_key_columns(key_exprs);
+        layout.wraps_single_value = layout.columns.len() != 1;
+
+        if keeps_key && layout.wraps_single_value {
+            // The bytes of a JSON key contain the names of its columns, so the other side must use the same ones.
+            for ((name, _), (lead_name, _)) in layout.columns.iter_mut().zip(&lead.key.columns) {
+                name.clone_from(lead_name);
+            }
+        }
+
+        match layout.check_columns_supported(pos, KeyOrValue::Key) {
+            Ok(()) if layout.format != Format::None => return Ok(layout),
+            // A side that keeps its key cannot change to another format.
+            Err(error) if keeps_key => return Err(error),
+            _ => {}
+        }
+
+        layout.format = Format::Json;
+        layout.check_columns_supported(pos, KeyOrValue::Key)?;
+        Ok(layout)
     }
 }
 

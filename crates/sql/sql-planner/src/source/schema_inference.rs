@@ -117,7 +117,20 @@ impl SchemaSubject<'_> {
             NameCase::Upper
         };
         let schema_columns = self.type_to_columns(codec.shape.to_type(case))?;
+        self.append_columns(columns, schema_columns, &role)?;
 
+        columns.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
+        Ok(())
+    }
+
+    /// Appends `schema_columns` with the given role. A name that is taken is an error in a key, and is skipped in a
+    /// value.
+    fn append_columns(
+        &self,
+        columns: &mut Vec<DeclaredColumn>,
+        schema_columns: Vec<(String, Type)>,
+        role: &DeclaredColumnRole,
+    ) -> Result<()> {
         for (name, data_type) in schema_columns {
             let is_taken = PSEUDO_COLUMNS.contains(&name.as_str())
                 || columns.iter().any(|column| column.name == name);
@@ -136,7 +149,6 @@ impl SchemaSubject<'_> {
             });
         }
 
-        columns.sort_by_key(|column| column.role != DeclaredColumnRole::Key);
         Ok(())
     }
 

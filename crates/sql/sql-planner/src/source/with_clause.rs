@@ -2,7 +2,7 @@
 
 use crate::ast::WithOption;
 use crate::error::{Result, error_at};
-use crate::formats::Format;
+use crate::formats::{Format, KeyOrValue};
 use crate::source::columns::DeclaredColumn;
 use crate::time::DateTimePattern;
 use crate::types::Type;
@@ -77,6 +77,7 @@ pub(super) const KNOWN_OPTIONS: [&str; 22] = [
 ];
 
 impl WithClauseOptions {
+    /// Collects the options of a `WITH` clause. Fails if one is unknown, is repeated, or conflicts with `FORMAT`.
     pub(crate) fn new(pos: usize, settings: &[WithOption]) -> Result<WithClauseOptions> {
         let mut entries = BTreeMap::new();
         for WithOption { name, value } in settings {
@@ -174,11 +175,10 @@ impl WithClauseOptions {
     }
 
     /// Returns the key or value format, or `None` if the statement specifies none.
-    pub(crate) fn parse_format(&self, is_key: bool) -> Result<Option<Format>> {
-        let (format_option, delimiter) = if is_key {
-            ("KEY_FORMAT", "KEY_DELIMITER")
-        } else {
-            ("VALUE_FORMAT", "VALUE_DELIMITER")
+    pub(crate) fn parse_format(&self, side: KeyOrValue) -> Result<Option<Format>> {
+        let (format_option, delimiter) = match side {
+            KeyOrValue::Key => ("KEY_FORMAT", "KEY_DELIMITER"),
+            KeyOrValue::Value => ("VALUE_FORMAT", "VALUE_DELIMITER"),
         };
         let Some((at, name)) = self
             .entries
@@ -257,6 +257,7 @@ impl WithClauseOptions {
         Ok(Some(is_wrapped))
     }
 
+    /// Parses `WINDOW_TYPE` and `WINDOW_SIZE`. Time windows require a size, and sessions must not have one.
     pub(super) fn parse_windowing(&self) -> Result<Option<KeyWindowType>> {
         let size = self.entries.get("WINDOW_SIZE");
         let Some((at, kind)) = self.entries.get("WINDOW_TYPE") else {
@@ -318,7 +319,7 @@ impl WithClauseOptions {
         let pattern = match self.entries.get("TIMESTAMP_FORMAT") {
             Some((at, pattern)) => match DateTimePattern::new(pattern) {
                 Ok(pattern) => Some(pattern),
-                Err(reason) => return error_at(*at, reason),
+                Err(reason) => return error_at(*at, reason.to_string()),
             },
             None => None,
         };

@@ -16,6 +16,8 @@ pub(super) fn from_avro(schema: &Json, walk: &mut SchemaTraversal) -> SchemaShap
 struct NamedTypes<'a>(BTreeMap<String, &'a Json>);
 
 impl<'a> NamedTypes<'a> {
+    /// Converts an Avro type, which is a name, a union (an array) or a definition (an object). A name without a
+    /// namespace belongs to `namespace`.
     fn node_shape(
         &mut self,
         node: &'a Json,

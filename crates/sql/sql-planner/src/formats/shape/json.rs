@@ -171,6 +171,7 @@ fn record_or_map_shape(root: Document<'_>, node: &Json, walk: &mut SchemaTravers
     SchemaShape::Map(Type::String, Box::new(values))
 }
 
+/// Converts the `properties` of an object to a record, in the order of Kafka Connect's `connect.index`.
 fn object_shape(
     root: Document<'_>,
     properties: &Map<String, Json>,

@@ -183,6 +183,7 @@ impl Processor<SerializedKey, Option<Row>> for TableChanges {
     type Key = SerializedKey;
     type Value = RowChange;
 
+    /// Forwards the change between the previous and the new state of a table's row, after routing both.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,

@@ -16,7 +16,9 @@ use crate::planner::plan::{GroupByStep, Plan};
 use crate::value::{Row, Value};
 use std::sync::Arc;
 use std::time::Duration;
-use streams_dsl::{Datum, KStream, KeyValueStore, Processor, ProcessorContext, Record, TaskError};
+use streams_dsl::{
+    Datum, KGroupedStream, KStream, KeyValueStore, Processor, ProcessorContext, Record, TaskError,
+};
 
 /// Maximum number of expired entries that are read from the store at a time.
 const EXPIRY_BATCH_ENTRIES: usize = 1024;
@@ -43,41 +45,37 @@ impl PlanTopologyBuilder<'_> {
         let is_table = matches!(flow, StreamOrTable::Rows(_));
         let (calls, arguments) = index_calls(&group.aggregates, is_table);
         let calls = Arc::new(calls);
-        let changes = self.build_argument_changes(flow, arguments, key_of);
 
+        let changes = self.build_argument_changes(flow, arguments, key_of);
+        let deltas = self.build_value_index(&changes, group, Arc::clone(&calls), is_table);
+
+        // The indexer keeps the keys, so its output is still partitioned by group.
+        let groups = deltas.mark_as_partitioned().group_by_key();
+        let store = self.next_store_name("groups");
+        aggregate_deltas(&groups, plan, group, calls, store)
+    }
+
+    /// Brings the changes of each group to one task, where a [`ValueIndexer`] converts them to deltas.
+    fn build_value_index(
+        &mut self,
+        changes: &KStream<SerializedKey, RowChange>,
+        group: &GroupByStep,
+        calls: Arc<Vec<IndexedCall>>,
+        is_table: bool,
+    ) -> KStream<SerializedKey, Option<Row>> {
         let name = self.next_store_name("values");
         let indexer = ValueIndexer {
-            calls: calls.clone(),
+            calls,
             values: self.topology.key_value_store(&name),
             is_table,
             window: group.window.as_ref().map(IndexWindow::new),
             expired_before: 0,
         };
-        let deltas = changes
+
+        changes
             .named(&name)
             .repartition()
-            .process(&[&name], move || indexer.clone());
-        // The indexer keeps the keys, so its output is still partitioned by group.
-        let groups = deltas.mark_as_partitioned().group_by_key();
-
-        let initial = Row(calls
-            .iter()
-            .map(|indexed| indexed.call.initial_state())
-            .collect());
-        let start = move || initial.clone();
-        let add = move |_: &SerializedKey, delta: &Option<Row>, state: Row| {
-            apply_delta(&calls, delta.as_ref(), state)
-        };
-
-        let store = self.next_store_name("groups");
-        if group.window.is_some() {
-            let states = aggregate_windows(&groups, group, start, add, None, store);
-            ResultRows::Windows(finalize_aggregates(states, plan, group))
-        } else {
-            let states = groups.aggregate(start, add, store);
-            let results = finalize_aggregates(states, plan, group);
-            ResultRows::StreamOrTable(StreamOrTable::Rows(results))
-        }
+            .process(&[&name], move || indexer.clone())
     }
 
     /// Converts the input to changes that are keyed by group, and whose rows hold the values of `arguments`.
@@ -152,6 +150,35 @@ impl IndexWindow {
     }
 }
 
+/// Applies the deltas of each group, or of each window of a group, to its state, and returns the results.
+fn aggregate_deltas(
+    groups: &KGroupedStream<SerializedKey, Option<Row>>,
+    plan: &Plan,
+    group: &GroupByStep,
+    calls: Arc<Vec<IndexedCall>>,
+    store: String,
+) -> ResultRows {
+    let initial = Row(calls
+        .iter()
+        .map(|indexed| indexed.call.initial_state())
+        .collect());
+    let start = move || initial.clone();
+    let add = move |_: &SerializedKey, delta: &Option<Row>, state: Row| {
+        apply_delta(&calls, delta.as_ref(), state)
+    };
+
+    if group.window.is_some() {
+        // The value index already counts the distinct values.
+        let value_sets = None;
+        let states = aggregate_windows(groups, group, start, add, value_sets, store);
+        ResultRows::Windows(finalize_aggregates(states, plan, group))
+    } else {
+        let states = groups.aggregate(start, add, store);
+        let results = finalize_aggregates(states, plan, group);
+        ResultRows::StreamOrTable(StreamOrTable::Rows(results))
+    }
+}
+
 /// Applies a delta to a group's state. A delta holds the arguments of the removed row and of the added row, each as a
 /// struct or `NULL`, followed by the new result of each indexed `MIN` and `MAX`.
 fn apply_delta(calls: &[IndexedCall], delta: Option<&Row>, mut state: Row) -> Row {
@@ -220,21 +247,78 @@ impl ValueIndexer {
 
         // A stream never removes a value, so only the first occurrence is written.
         if self.is_table || before == 0 {
-            // Only `MIN` and `MAX` read the value back from the entry.
-            let kept = if index == ValueIndex::Distinct {
-                Value::Null
-            } else {
-                value.clone()
-            };
-            let entry = Row(vec![Value::BigInt(after), kept]);
-            let entry = if after > 0 { Some(&entry) } else { None };
-            context.put(&self.values, &key, entry);
+            self.put_count(context, &key, index, value, after);
         }
 
         if before > 0 && after > 0 {
             *value = Value::Null;
         }
         Ok(())
+    }
+
+    /// Stores that `count` rows have `value`, or deletes the entry `key` if none has.
+    fn put_count(
+        &self,
+        context: &mut Context<'_, '_>,
+        key: &Vec<u8>,
+        index: ValueIndex,
+        value: &Value,
+        count: i64,
+    ) {
+        if count <= 0 {
+            context.put(&self.values, key, None);
+            return;
+        }
+
+        // Only `MIN` and `MAX` read the value back from the entry.
+        let kept = if index == ValueIndex::Distinct {
+            Value::Null
+        } else {
+            value.clone()
+        };
+        context.put(
+            &self.values,
+            key,
+            Some(&Row(vec![Value::BigInt(count), kept])),
+        );
+    }
+
+    /// Counts the values of `change`, and returns its delta. `prefix` identifies the window and the group.
+    fn index_change(
+        &self,
+        context: &mut Context<'_, '_>,
+        mut prefix: Vec<u8>,
+        change: &RowChange,
+    ) -> Result<Row, TaskError> {
+        let group_prefix_length = prefix.len();
+        let mut old = change.old.clone();
+        let mut new = change.new.clone();
+        // The first two columns receive the old and the new arguments, after they have been counted.
+        let mut delta = vec![Value::Null; 2];
+
+        for call in self.calls.iter() {
+            let Some(index) = call.index else { continue };
+            prefix.truncate(group_prefix_length);
+            prefix.extend_from_slice(&(call.column as u32).to_be_bytes());
+
+            // The new value is counted first, so that an unchanged value never leaves the group.
+            if let Some(Row(arguments)) = &mut new {
+                self.count(context, &prefix, index, &mut arguments[call.column], 1)?;
+            }
+            if let Some(Row(arguments)) = &mut old {
+                self.count(context, &prefix, index, &mut arguments[call.column], -1)?;
+            }
+
+            if index != ValueIndex::Distinct {
+                delta.push(self.first_value(context, &prefix)?);
+            }
+        }
+
+        let as_struct =
+            |row: Option<Row>| row.map_or(Value::Null, |row| Value::Struct(row.0.into()));
+        delta[0] = as_struct(old);
+        delta[1] = as_struct(new);
+        Ok(Row(delta))
     }
 
     /// Returns the value of the first entry with `prefix`, which is the minimum or maximum. Returns `NULL` if the group
@@ -278,6 +362,7 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
     type Key = SerializedKey;
     type Value = Option<Row>;
 
+    /// Updates the index with a change of a row, and forwards the delta for the row's group.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
@@ -294,35 +379,8 @@ impl Processor<SerializedKey, RowChange> for ValueIndexer {
             prefix.extend_from_slice(&window.start_of(record.timestamp.0).to_be_bytes());
         }
         write_terminated(group, &mut prefix);
-        let group_prefix_length = prefix.len();
 
-        let mut old = record.value.old.clone();
-        let mut new = record.value.new.clone();
-        // The first two columns receive the old and the new arguments, after they have been counted.
-        let mut delta = vec![Value::Null; 2];
-
-        for call in self.calls.iter() {
-            let Some(index) = call.index else { continue };
-            prefix.truncate(group_prefix_length);
-            prefix.extend_from_slice(&(call.column as u32).to_be_bytes());
-
-            // The new value is counted first, so that an unchanged value never leaves the group.
-            if let Some(Row(arguments)) = &mut new {
-                self.count(context, &prefix, index, &mut arguments[call.column], 1)?;
-            }
-            if let Some(Row(arguments)) = &mut old {
-                self.count(context, &prefix, index, &mut arguments[call.column], -1)?;
-            }
-
-            if index != ValueIndex::Distinct {
-                delta.push(self.first_value(context, &prefix)?);
-            }
-        }
-
-        let as_struct =
-            |row: Option<Row>| row.map_or(Value::Null, |row| Value::Struct(row.0.into()));
-        delta[0] = as_struct(old);
-        delta[1] = as_struct(new);
-        context.forward(group, &Some(Row(delta)))
+        let delta = self.index_change(context, prefix, record.value)?;
+        context.forward(group, &Some(delta))
     }
 }

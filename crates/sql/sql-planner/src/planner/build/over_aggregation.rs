@@ -26,6 +26,7 @@ const PRECEDING: u8 = 1;
 type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Row>>;
 
 impl PlanTopologyBuilder<'_> {
+    /// Builds the table that has each input row with its aggregates. One task keeps the rows of each partition.
     pub(super) fn build_over_aggregation(&mut self, over: &OverAggregation) -> StreamOrTable {
         let width = over.input.columns.len();
 
@@ -226,6 +227,7 @@ impl Processor<SerializedKey, RowChange> for SlidingFrames {
     type Key = Option<SerializedKey>;
     type Value = Option<Row>;
 
+    /// Moves a changed row to its new position, and emits the results of all frames that have gained or lost it.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,

@@ -17,6 +17,7 @@ use streams_dsl::{Datum, KeyValueStore, Processor, ProcessorContext, Record, Tas
 type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Row>>;
 
 impl PlanTopologyBuilder<'_> {
+    /// Builds the table of the first rows of each partition. One task keeps the rows of each partition.
     pub(super) fn build_ranking(&mut self, ranking: &Ranking) -> StreamOrTable {
         let partition = ranking.result_width..ranking.result_width + ranking.partition_width;
         let name = self.next_store_name("ranked");
@@ -117,6 +118,77 @@ impl RankLayout {
         Ok(())
     }
 
+    /// Stores an event if it is among the first rows of its partition, and emits the results that change.
+    fn add_event(
+        &self,
+        context: &mut Context<'_, '_>,
+        partition: &[u8],
+        id: &[u8],
+        change: &RowChange,
+    ) -> Result<(), TaskError> {
+        let before = context.scan_prefix(&self.rows, partition, None, self.max_rank);
+        let Some(row) = &change.new else {
+            return Ok(());
+        };
+        let key = self.store_key(partition, row, id);
+        if !self.is_in_result(&before, &key) {
+            return Ok(());
+        }
+
+        // Only the first rows of a stream are stored, so an event evicts the last of them.
+        if let Some((last_key, _)) = before.get(self.max_rank - 1) {
+            context.put(&self.rows, last_key, None);
+        }
+        context.put(&self.rows, &key, Some(row));
+
+        let after = context.scan_prefix(&self.rows, partition, None, self.max_rank);
+        self.emit_differences(context, &before, &after)
+    }
+
+    /// Stores the change of a table's row, and emits the results that change.
+    fn update_row(
+        &self,
+        context: &mut Context<'_, '_>,
+        partition: &[u8],
+        id: &[u8],
+        change: &RowChange,
+    ) -> Result<(), TaskError> {
+        let before = context.scan_prefix(&self.rows, partition, None, self.max_rank);
+        let old_key = change
+            .old
+            .as_ref()
+            .map(|row| self.store_key(partition, row, id));
+        let new_key = change
+            .new
+            .as_ref()
+            .map(|row| self.store_key(partition, row, id));
+
+        if let Some(key) = &old_key {
+            context.put(&self.rows, key, None);
+        }
+        if let Some(key) = &new_key {
+            context.put(&self.rows, key, change.new.as_ref());
+        }
+
+        let affects_result = old_key
+            .iter()
+            .chain(&new_key)
+            .any(|key| self.is_in_result(&before, key));
+        if !affects_result {
+            return Ok(());
+        }
+        let after = context.scan_prefix(&self.rows, partition, None, self.max_rank);
+        self.emit_differences(context, &before, &after)
+    }
+
+    /// Returns whether a row with the store key `key` ranks high enough, given the `first_entries` of its partition.
+    fn is_in_result(&self, first_entries: &[(Vec<u8>, Vec<u8>)], key: &[u8]) -> bool {
+        match first_entries.get(self.max_rank - 1) {
+            Some((last_key, _)) => key <= last_key.as_slice(),
+            None => true,
+        }
+    }
+
     /// Keeps the first event of a partition. The event is stored under the partition's key, so this needs no scan.
     fn keep_first(
         &self,
@@ -145,6 +217,7 @@ impl Processor<SerializedKey, RowChange> for TopRows {
     type Key = Option<SerializedKey>;
     type Value = Option<Row>;
 
+    /// Applies an event or the change of a table's row to the first rows of its partition.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
@@ -163,32 +236,10 @@ impl Processor<SerializedKey, RowChange> for TopRows {
         }
 
         let id = self.ids.id_of(context, &layout.rows, change)?;
-        let key_of = |row: &Row| layout.store_key(partition, row, &id);
-        let old_key = change.old.as_ref().map(key_of);
-        let new_key = change.new.as_ref().map(key_of);
-
-        let before = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
-        // The key of the last result, if the partition already has all of its results.
-        let last = before.get(layout.max_rank - 1).map(|(key, _)| key);
-        let is_in_result = |key: &Vec<u8>| last.is_none_or(|last| key <= last);
-        let affects_result = old_key.iter().chain(&new_key).any(is_in_result);
-        if is_event && !affects_result {
-            return Ok(());
+        if is_event {
+            layout.add_event(context, partition, &id, change)
+        } else {
+            layout.update_row(context, partition, &id, change)
         }
-
-        // Only the first rows of a stream are stored, so an event evicts the last of them.
-        let removed = if is_event { last } else { old_key.as_ref() };
-        if let Some(removed) = removed {
-            context.put(&layout.rows, removed, None);
-        }
-        if let Some(key) = &new_key {
-            context.put(&layout.rows, key, change.new.as_ref());
-        }
-
-        if !affects_result {
-            return Ok(());
-        }
-        let after = context.scan_prefix(&layout.rows, partition, None, layout.max_rank);
-        layout.emit_differences(context, &before, &after)
     }
 }

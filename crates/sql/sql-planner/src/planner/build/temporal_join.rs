@@ -18,6 +18,8 @@ use types::Timestamp;
 type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Row>>;
 
 impl PlanTopologyBuilder<'_> {
+    /// Joins each event with the version of a table's row that was valid at its time. An ordinary lookup finds the
+    /// newest version, and a second step replaces that with a stored one if it is too new.
     pub(super) fn build_temporal_join(&mut self, join: &JoinedRelation) -> StreamOrTable {
         let left = self.build_join_sides(|builder| builder.build_join_side(join, LEFT));
         let (StreamOrTable::Events(events), RelationNode::Source(table, used)) =
@@ -119,6 +121,7 @@ impl Processor<SerializedKey, Option<Row>> for Versions {
     type Key = SerializedKey;
     type Value = Option<Row>;
 
+    /// Stores a version of a row, and forwards it unless a newer one is stored.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
@@ -161,6 +164,7 @@ impl Processor<SerializedKey, Row> for VersionLookup {
     type Key = Option<SerializedKey>;
     type Value = Option<Row>;
 
+    /// Takes an event joined with the newest version of its row, and forwards it joined with the version of its time.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,

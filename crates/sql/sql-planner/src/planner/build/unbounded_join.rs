@@ -32,7 +32,17 @@ type Context<'c, 't> = ProcessorContext<'c, 't, Option<SerializedKey>, Option<Ro
 /// A row's ID and columns.
 type IdentifiedRow<'a> = (&'a [u8], &'a [Value]);
 
+/// A new row of one side, which is joined with the stored rows of the other side.
+struct Arrival<'a> {
+    join_key: &'a [u8],
+    side: usize,
+    id: &'a [u8],
+    row: &'a [Value],
+    headers: &'a Headers,
+}
+
 impl PlanTopologyBuilder<'_> {
+    /// Builds a join that stores all events of both sides. The result is a table if `is_table` is true.
     pub(super) fn build_unbounded_join(
         &mut self,
         join: &UnboundedJoin,
@@ -166,8 +176,14 @@ impl JoinLayout {
         (id, row): IdentifiedRow<'_>,
         headers: &Headers,
     ) -> Result<i64, TaskError> {
-        let other_side = 1 - side;
-        let prefix = [join_key, &[other_side as u8][..]].concat();
+        let prefix = [join_key, &[(1 - side) as u8][..]].concat();
+        let arrival = Arrival {
+            join_key,
+            side,
+            id,
+            row,
+            headers,
+        };
 
         let mut match_count = 0;
         let mut after = None::<Vec<u8>>;
@@ -176,36 +192,10 @@ impl JoinLayout {
                 context.scan_prefix(&self.rows, &prefix, after.as_deref(), SCAN_BATCH_ROWS);
 
             for (key, stored) in &batch {
-                let Row(stored) = Row::decode(stored).map_err(TaskError::Row)?;
-                let [
-                    other @ ..,
-                    Value::BigInt(other_time),
-                    Value::BigInt(other_matches),
-                ] = &stored[..]
-                else {
-                    unreachable!("a stored row should have a suffix")
-                };
-                let other_id = &key[prefix.len()..];
-
-                let joined = self.combine(by_side(side, row, other));
-                if let Some(condition) = &self.condition
-                    && !condition.is_true(&joined.0)
-                {
-                    continue;
+                let is_match = self.join_pair(context, &arrival, key, stored)?;
+                if is_match {
+                    match_count += 1;
                 }
-                match_count += 1;
-
-                if self.is_outer[other_side] && *other_matches == 0 {
-                    // The other row was emitted as unmatched, so withdraw that result.
-                    let unmatched_ids = by_side(other_side, Some(other_id), None);
-                    context.forward(&self.result_key(join_key, unmatched_ids), &None)?;
-                    // The count is only compared with zero, so later matches do not update it.
-                    context.put(&self.rows, key, Some(&stored_row(other, *other_time, 1)));
-                }
-
-                let key = self.result_key(join_key, by_side(side, Some(id), Some(other_id)));
-                let timestamp = context.timestamp().max(Timestamp(*other_time));
-                context.forward_with_timestamp(&key, &Some(joined), timestamp, headers)?;
             }
 
             if batch.len() < SCAN_BATCH_ROWS {
@@ -213,6 +203,56 @@ impl JoinLayout {
             }
             after = batch.pop().map(|(key, _)| key);
         }
+    }
+
+    /// Emits the result of a new row and the other side's store entry `key`, if they match. Returns whether they do.
+    fn join_pair(
+        &self,
+        context: &mut Context<'_, '_>,
+        arrival: &Arrival<'_>,
+        key: &Vec<u8>,
+        stored: &[u8],
+    ) -> Result<bool, TaskError> {
+        let &Arrival {
+            join_key,
+            side,
+            id,
+            row,
+            headers,
+        } = arrival;
+        let other_side = 1 - side;
+        // The join key and one byte for the side precede the ID.
+        let other_id = &key[join_key.len() + 1..];
+
+        let Row(stored) = Row::decode(stored).map_err(TaskError::Row)?;
+        let [
+            other @ ..,
+            Value::BigInt(other_time),
+            Value::BigInt(other_matches),
+        ] = &stored[..]
+        else {
+            unreachable!("a stored row should have a suffix")
+        };
+
+        let joined = self.combine(by_side(side, row, other));
+        if let Some(condition) = &self.condition
+            && !condition.is_true(&joined.0)
+        {
+            return Ok(false);
+        }
+
+        if self.is_outer[other_side] && *other_matches == 0 {
+            // The other row was emitted as unmatched, so withdraw that result.
+            let unmatched_ids = by_side(other_side, Some(other_id), None);
+            context.forward(&self.result_key(join_key, unmatched_ids), &None)?;
+            // The count is only compared with zero, so later matches do not update it.
+            context.put(&self.rows, key, Some(&stored_row(other, *other_time, 1)));
+        }
+
+        let result_key = self.result_key(join_key, by_side(side, Some(id), Some(other_id)));
+        let timestamp = context.timestamp().max(Timestamp(*other_time));
+        context.forward_with_timestamp(&result_key, &Some(joined), timestamp, headers)?;
+        Ok(true)
     }
 }
 
@@ -231,6 +271,8 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
     type Key = Option<SerializedKey>;
     type Value = Option<Row>;
 
+    /// Joins an event with the stored rows of the other side, and stores it. On an outer side, an event without a match
+    /// is emitted on its own.
     fn process(
         &mut self,
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,

@@ -4,7 +4,7 @@ use super::sinks::check_sink_layouts;
 use super::{Catalog, StatementOutcome};
 use crate::ast::{CreateHeader, DeclaredColumnRole};
 use crate::error::{Result, SqlError, error_at};
-use crate::formats::Format;
+use crate::formats::{Format, KeyOrValue, SerdeLayout};
 use crate::named_relations::NamedRelations;
 use crate::parser::ViewStatement;
 use crate::planner::query::PersistentQuery;
@@ -80,16 +80,7 @@ impl Catalog {
         }
 
         if self.find_relation(&name.text).is_some() {
-            if statement.header.if_not_exists {
-                let message = format!("{} already exists", name.text);
-                return Ok(StatementOutcome::Done(message));
-            }
-
-            let message = format!("{0} already exists; DROP {0} first", name.text);
-            return Err(SqlError {
-                sqlstate: Some("42P07"),
-                ..SqlError::new(name.position, message)
-            });
+            return existing_view_outcome(&statement.header);
         }
 
         let planned = self
@@ -150,32 +141,9 @@ impl Catalog {
             crate::limits::check_type(name.position, &column.data_type)?;
         }
 
-        let prefix = self.setting_value("ksql.output.topic.name.prefix");
-        let prefix = prefix.unwrap_or_default();
-        let chosen_topic = options.string_option("KAFKA_TOPIC");
-        let topic = match chosen_topic {
-            Some(topic) => topic.to_owned(),
-            None => self.unused_view_topic(&format!("{prefix}{}", name.text)),
-        };
-        // A default topic differs from the view's name if it got a number because that name was taken.
-        let has_default_topic = chosen_topic.is_none() && prefix.is_empty();
-        let owns_topic = topic == name.text || has_default_topic;
+        let (topic, owns_topic) = self.choose_view_topic(&name.text, &options);
 
-        let mut defaults = self.format_defaults()?;
-        defaults.wraps_single_value = true;
-        let has_registry = defaults.registry.is_some();
-        let key_format =
-            view_key_format(&options, &key)?.check_registry(options.pos, has_registry)?;
-        let value_format =
-            view_value_format(&options)?.check_registry(options.pos, has_registry)?;
-        let (key, value) = defaults.key_and_value_layouts(
-            &options,
-            &topic,
-            key_format,
-            value_format,
-            &declared.fields,
-        )?;
-        check_sink_layouts(name.position, &topic, &key, &value, &options, &defaults)?;
+        let (key, value) = self.view_layouts(&options, &topic, &key, &declared.fields)?;
 
         // A row that combines several records does not age with any one of them.
         let mut topic_settings = options.topic_settings(is_table)?;
@@ -198,6 +166,42 @@ impl Catalog {
             window: None,
             time: None,
         })
+    }
+
+    /// Returns the topic of the view `name`, and whether the view owns it.
+    fn choose_view_topic(&self, name: &str, options: &WithClauseOptions) -> (String, bool) {
+        if let Some(topic) = options.string_option("KAFKA_TOPIC") {
+            return (topic.to_owned(), topic == name);
+        }
+
+        let prefix = self.setting_value("ksql.output.topic.name.prefix");
+        let prefix = prefix.unwrap_or_default();
+        let topic = self.unused_view_topic(&format!("{prefix}{name}"));
+        // A default topic differs from the view's name if it got a number because that name was taken.
+        let owns_topic = prefix.is_empty() || topic == name;
+        (topic, owns_topic)
+    }
+
+    /// Returns the layouts of the keys and values of a view's topic. Fails if the formats cannot represent `fields`.
+    fn view_layouts(
+        &self,
+        options: &WithClauseOptions,
+        topic: &str,
+        key: &ViewKey,
+        fields: &[DeclaredColumn],
+    ) -> Result<(SerdeLayout, SerdeLayout)> {
+        let mut defaults = self.format_defaults()?;
+        defaults.wraps_single_value = true;
+
+        let has_registry = defaults.registry.is_some();
+        let key_format =
+            view_key_format(options, key)?.check_registry(options.pos, has_registry)?;
+        let value_format = view_value_format(options)?.check_registry(options.pos, has_registry)?;
+
+        let (key, value) =
+            defaults.key_and_value_layouts(options, topic, key_format, value_format, fields)?;
+        check_sink_layouts(options.pos, topic, &key, &value, options, &defaults)?;
+        Ok((key, value))
     }
 }
 
@@ -225,7 +229,7 @@ fn view_key_format(options: &WithClauseOptions, key: &ViewKey) -> Result<Format>
         return options.apply_delimiter(Format::None, "KEY_DELIMITER");
     }
 
-    match options.parse_format(true)? {
+    match options.parse_format(KeyOrValue::Key)? {
         Some(format) if format.name() == "DELIMITED" => {
             let message =
                 "format DELIMITED cannot tell NULL from an empty string; use JSON for the key";
@@ -237,7 +241,7 @@ fn view_key_format(options: &WithClauseOptions, key: &ViewKey) -> Result<Format>
 }
 
 fn view_value_format(options: &WithClauseOptions) -> Result<Format> {
-    match options.parse_format(false)? {
+    match options.parse_format(KeyOrValue::Value)? {
         Some(format @ (Format::Kafka | Format::None)) => {
             let message = format!(
                 "format {} cannot tell NULL from a deleted row; use JSON",
@@ -273,51 +277,45 @@ struct DeclaredColumns {
     view_columns: Vec<ViewColumn>,
 }
 
+/// Lays out a view's columns as the fields of its records: first those of the key, then the others in their order.
 fn declare_columns(columns: &[QueryColumn], key: &ViewKey) -> DeclaredColumns {
     let mut names: Vec<String> = Vec::new();
     for column in columns {
         names.push(unused_field_name(&column.name, &names));
     }
 
+    let key_positions: &[usize] = match key {
+        ViewKey::Columns(positions) => positions,
+        ViewKey::None | ViewKey::Generated => &[],
+    };
+    let value_positions = (0..columns.len()).filter(|index| !key_positions.contains(index));
+
     let mut fields = Vec::new();
-    let mut field_of_column = vec![None; columns.len()];
-    let mut declare = |name: &str, data_type: &Type, role: DeclaredColumnRole| {
+    if *key == ViewKey::Generated {
         fields.push(DeclaredColumn {
-            name: name.to_owned(),
-            data_type: data_type.clone(),
+            name: unused_field_name(GENERATED_KEY, &names),
+            data_type: Type::String,
+            role: DeclaredColumnRole::Key,
+        });
+    }
+
+    let mut field_of_column = vec![0; columns.len()];
+    for index in key_positions.iter().copied().chain(value_positions) {
+        let role = if key_positions.contains(&index) {
+            DeclaredColumnRole::Key
+        } else {
+            DeclaredColumnRole::Value
+        };
+        field_of_column[index] = fields.len();
+        fields.push(DeclaredColumn {
+            name: names[index].clone(),
+            data_type: columns[index].record_type.clone(),
             role,
         });
-        fields.len() - 1
-    };
-
-    match key {
-        ViewKey::None => {}
-        ViewKey::Generated => {
-            declare(
-                &unused_field_name(GENERATED_KEY, &names),
-                &Type::String,
-                DeclaredColumnRole::Key,
-            );
-        }
-        ViewKey::Columns(positions) => {
-            for &index in positions {
-                let record_type = &columns[index].record_type;
-                let field = declare(&names[index], record_type, DeclaredColumnRole::Key);
-                field_of_column[index] = Some(field);
-            }
-        }
     }
 
     let mut view_columns = Vec::new();
-    for (index, column) in columns.iter().enumerate() {
-        let field = match field_of_column[index] {
-            Some(field) => field,
-            None => declare(
-                &names[index],
-                &column.record_type,
-                DeclaredColumnRole::Value,
-            ),
-        };
+    for (column, field) in columns.iter().zip(field_of_column) {
         view_columns.push(ViewColumn {
             name: column.name.clone(),
             field,
@@ -329,6 +327,21 @@ fn declare_columns(columns: &[QueryColumn], key: &ViewKey) -> DeclaredColumns {
         fields,
         view_columns,
     }
+}
+
+/// Returns the outcome of creating a view whose name is taken: an error, unless the statement has `IF NOT EXISTS`.
+fn existing_view_outcome(header: &CreateHeader) -> Result<StatementOutcome> {
+    let name = &header.name;
+    if header.if_not_exists {
+        let message = format!("{} already exists", name.text);
+        return Ok(StatementOutcome::Done(message));
+    }
+
+    let message = format!("{0} already exists; DROP {0} first", name.text);
+    Err(SqlError {
+        sqlstate: Some("42P07"),
+        ..SqlError::new(name.position, message)
+    })
 }
 
 /// Returns the catalog's spelling of a column name, with a number if it is reserved or `taken`. Names that differ only

@@ -101,6 +101,7 @@ impl Catalog {
                 Some(index) => {
                     row[index] = self.eval_constant_as(value, &into.columns[index].data_type)?
                 }
+                // `ROWTIME` sets the timestamp of the record.
                 None if column.text == PSEUDO_COLUMNS[0] => {
                     timestamp = self.eval_constant_as(value, &Type::BigInt)?.as_i64()
                 }
@@ -122,6 +123,7 @@ impl Catalog {
             return Ok(Value::Null);
         }
 
+        // A string, or an expression that is not valid on its own, is compiled for the target type instead of cast.
         let mut compiler = Compiler::new(&[], &self.types, self.clock);
         let expr = match compiler.compile(written) {
             Ok(expr) if expr.ty != Type::String && crate::cast::is_castable(&expr.ty, to) => expr,

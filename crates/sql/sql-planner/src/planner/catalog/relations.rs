@@ -70,6 +70,7 @@ impl Catalog {
         Ok(message)
     }
 
+    /// Checks that `view` keeps the columns of the view that it replaces, and that it does not depend on itself.
     fn check_view_replacement(&self, position: usize, view: &PlainView) -> Result<()> {
         let name = &view.name;
 
@@ -176,6 +177,7 @@ impl Catalog {
         readers
     }
 
+    /// Drops a relation and, with `CASCADE`, the views that depend on it. The caller deletes the returned topics.
     pub(super) fn drop_relation(&mut self, statement: &DropRelation) -> Result<StatementOutcome> {
         let position = statement.name.position;
         let Some(name) = self.find_relation_to_drop(statement)? else {
@@ -192,27 +194,13 @@ impl Catalog {
             return coded_error_at("2BP01", position, message);
         }
 
-        let mut topics = Vec::new();
-        let mut message = match self.sources.get(&name) {
-            None => format!("dropped {name}"),
-            Some(source) if statement.delete_topic && source.is_read_only => {
-                let message = format!(
-                    "cannot delete the topic of {name}, because it was declared as a read-only SOURCE"
-                );
-                return error_at(position, message);
+        let mut topics = Vec::from_iter(self.topic_to_delete(&name, statement)?);
+        let mut message = match (topics.first(), self.sources.get(&name)) {
+            (Some(topic), _) => format!("deleted topic {topic}"),
+            (None, Some(source)) => {
+                format!("dropped {name}; its topic {} was not deleted", source.topic)
             }
-            Some(source) => {
-                // A new view with the same name would otherwise start with the old rows.
-                let is_own_topic =
-                    statement.kind == RelationKind::MaterializedView && source.owns_topic;
-
-                if statement.delete_topic || is_own_topic {
-                    topics.push(source.topic.clone());
-                    format!("deleted topic {}", source.topic)
-                } else {
-                    format!("dropped {name}; its topic {} was not deleted", source.topic)
-                }
-            }
+            (None, None) => format!("dropped {name}"),
         };
         if !dependents.is_empty() {
             message += &format!("; also dropped {}", self.describe_dependents(&dependents));
@@ -228,6 +216,27 @@ impl Catalog {
             return Ok(StatementOutcome::Done(message));
         }
         Ok(StatementOutcome::DeleteTopics { topics, message })
+    }
+
+    /// Returns the topic of the relation `name`, if `statement` deletes it. Fails if that topic is read-only.
+    fn topic_to_delete(&self, name: &str, statement: &DropRelation) -> Result<Option<String>> {
+        let Some(source) = self.sources.get(name) else {
+            return Ok(None);
+        };
+        if statement.delete_topic && source.is_read_only {
+            let message = format!(
+                "cannot delete the topic of {name}, because it was declared as a read-only SOURCE"
+            );
+            return error_at(statement.name.position, message);
+        }
+
+        // A new view with the same name would otherwise start with the old rows.
+        let is_own_topic = statement.kind == RelationKind::MaterializedView && source.owns_topic;
+        if statement.delete_topic || is_own_topic {
+            Ok(Some(source.topic.clone()))
+        } else {
+            Ok(None)
+        }
     }
 
     /// Returns the stored name of the relation, or `None` if it is missing and the statement has `IF EXISTS`.
@@ -254,18 +263,26 @@ impl Catalog {
             return coded_error_at("42P01", name.position, message);
         };
 
+        self.check_dropped_kind(&stored, statement)?;
+        Ok(Some(stored))
+    }
+
+    /// Checks that the existing relation `stored` is of the kind that `statement` names.
+    fn check_dropped_kind(&self, stored: &str, statement: &DropRelation) -> Result<()> {
+        let DropRelation { name, kind, .. } = statement;
+
         // A materialized view can also be dropped as the stream or table that holds its rows.
-        let actual = self.kind_of(&stored).expect("the relation should exist");
-        let matches_ksql_kind = match self.sources.get(&stored) {
+        let actual = self.kind_of(stored).expect("the relation should exist");
+        let matches_ksql_kind = match self.sources.get(stored) {
             Some(source) if source.is_table => *kind == RelationKind::Table,
             Some(_) => *kind == RelationKind::Stream,
             None => false,
         };
         if *kind == actual || matches_ksql_kind {
-            return Ok(Some(stored));
+            return Ok(());
         }
 
-        let problem = if is_ksql {
+        let problem = if matches!(kind, RelationKind::Stream | RelationKind::Table) {
             format!("is a {actual}")
         } else {
             format!("is not a {}", kind.to_string().to_lowercase())

@@ -47,6 +47,7 @@ impl Catalog {
         Ok(plan)
     }
 
+    /// Executes `CREATE .. AS SELECT`: declares the result, and returns the query that writes it.
     pub(super) fn execute_create_as(
         &mut self,
         create: &CreateHeader,
@@ -102,13 +103,7 @@ impl Catalog {
             plan.windowing()
         };
         let is_compacted = create.is_table && window.is_none();
-        let mut topic_settings = options.topic_settings(is_compacted)?;
-        match result_retention_ms(plan, is_compacted, topic_settings.retention_ms) {
-            Ok(retention_ms) => topic_settings.retention_ms = retention_ms,
-            // Earlier versions ignored RETENTION, and their stored queries must keep running.
-            Err(_) if self.is_restoring => {}
-            Err(error) => return Err(error),
-        }
+        let topic_settings = self.sink_topic_settings(plan, &options, is_compacted)?;
 
         let source = Source {
             name: name.text.clone(),
@@ -129,6 +124,23 @@ impl Catalog {
         Ok((source, writer))
     }
 
+    /// Returns the settings of a result topic, with the retention that the query's window sets.
+    fn sink_topic_settings(
+        &self,
+        plan: &Plan,
+        options: &WithClauseOptions,
+        is_compacted: bool,
+    ) -> Result<crate::TopicSettings> {
+        let mut topic_settings = options.topic_settings(is_compacted)?;
+        match result_retention_ms(plan, is_compacted, topic_settings.retention_ms) {
+            Ok(retention_ms) => topic_settings.retention_ms = retention_ms,
+            // Earlier versions ignored RETENTION, and their stored queries must keep running.
+            Err(_) if self.is_restoring => {}
+            Err(error) => return Err(error),
+        }
+        Ok(topic_settings)
+    }
+
     /// Returns the topic of the output stream or table `name`.
     fn sink_topic(&self, name: &str, options: &WithClauseOptions) -> String {
         if let Some(topic) = options.string_option("KAFKA_TOPIC") {
@@ -139,6 +151,7 @@ impl Catalog {
         format!("{}{name}", prefix.unwrap_or_default())
     }
 
+    /// Executes `INSERT INTO .. SELECT`. The query must produce a stream with exactly the columns of the target.
     pub(super) fn execute_insert_select(
         &mut self,
         name: &Identifier,
@@ -330,7 +343,7 @@ fn sink_value_format(
 ) -> Result<Format> {
     let source_format = plan.relation.first_source.value.format;
 
-    match options.parse_format(false)? {
+    match options.parse_format(KeyOrValue::Value)? {
         Some(format) => format.check_registry(options.pos, defaults.registry.is_some()),
         None => options.apply_delimiter(source_format, "VALUE_DELIMITER"),
     }
@@ -423,26 +436,32 @@ fn sink_key_format(
     options: &WithClauseOptions,
     defaults: &FormatDefaults,
 ) -> Result<Format> {
-    let has_no_key = key_indexes.is_empty() && !create.is_table;
-    // The keys of rankings can have several columns and contain `NULL`, which JSON can represent.
-    let needs_json = plan.result_key().format == Format::Json && plan.relation.has_ranking();
+    let Some(format) = options.parse_format(KeyOrValue::Key)? else {
+        return options.apply_delimiter(derived_key_format(plan, defaults), "KEY_DELIMITER");
+    };
 
-    match options.parse_format(true)? {
-        Some(Format::None) if has_no_key => Ok(Format::None),
-        Some(format) if has_no_key && options.string_option("KEY_FORMAT").is_some() => {
-            let hint = "the result has no key; remove KEY_FORMAT";
-            error_at(
-                options.position_of("KEY_FORMAT"),
-                format!("key format {} is set, but {hint}", format.name()),
-            )
-        }
-        Some(format) => format.check_registry(options.pos, defaults.registry.is_some()),
-        None if needs_json => options.apply_delimiter(Format::Json, "KEY_DELIMITER"),
-        None => {
-            let format = key_format(plan.relation.first_source.key.format, defaults.key);
-            options.apply_delimiter(format, "KEY_DELIMITER")
-        }
+    // `FORMAT` is accepted for a result without a key, because it also sets the format of the values.
+    let has_no_key = key_indexes.is_empty() && !create.is_table;
+    let names_key_format = options.string_option("KEY_FORMAT").is_some();
+    if has_no_key && names_key_format && format != Format::None {
+        let hint = "the result has no key; remove KEY_FORMAT";
+        return error_at(
+            options.position_of("KEY_FORMAT"),
+            format!("key format {} is set, but {hint}", format.name()),
+        );
     }
+
+    format.check_registry(options.pos, defaults.registry.is_some())
+}
+
+/// Returns the key format of a result whose statement sets none.
+fn derived_key_format(plan: &Plan, defaults: &FormatDefaults) -> Format {
+    // The keys of rankings can have several columns and contain `NULL`, which JSON can represent.
+    if plan.result_key().format == Format::Json && plan.relation.has_ranking() {
+        return Format::Json;
+    }
+
+    key_format(plan.relation.first_source.key.format, defaults.key)
 }
 
 /// Creates the writer that converts a plan's results to records of `into`.

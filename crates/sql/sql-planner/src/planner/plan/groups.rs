@@ -9,7 +9,7 @@ use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind
 use crate::compile::{CallResolver, Column, Compiler};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
-use crate::formats::{Format, SerdeLayout};
+use crate::formats::{Format, KeyOrValue, SerdeLayout};
 use crate::planner::relation::{Relation, SourceResolver, numbered_key_columns};
 use crate::source::PSEUDO_COLUMNS;
 use crate::types::Type;
@@ -132,6 +132,7 @@ impl GroupCompiler<'_> {
         self.group_exprs.len() + WINDOW_BOUND_COUNT
     }
 
+    /// Compiles a call of the aggregate `name`, and returns a reference to the column that holds its result.
     fn compile_aggregate(
         &mut self,
         compiler: &mut Compiler<'_>,
@@ -258,6 +259,8 @@ impl GroupCompiler<'_> {
 }
 
 impl CallResolver for GroupCompiler<'_> {
+    /// Compiles an aggregate or a grouping expression to a column of the group's row, and rejects ungrouped columns.
+    /// Returns `None` for any other expression, whose operands the compiler then resolves in turn.
     fn resolve_call(
         &mut self,
         compiler: &mut Compiler<'_>,
@@ -398,11 +401,11 @@ fn is_keyed_by(relation: &Relation, group_exprs: &[Expr]) -> bool {
 /// grouping columns, and JSON otherwise.
 fn group_key_layout(pos: usize, format: Format, group_exprs: &[Expr]) -> Result<SerdeLayout> {
     let mut key = SerdeLayout::for_keys(format, numbered_key_columns(group_exprs));
-    if key.format == Format::None || key.check_columns_supported(pos, true).is_err() {
+    if key.format == Format::None || key.check_columns_supported(pos, KeyOrValue::Key).is_err() {
         key.format = Format::Json;
     }
 
-    key.check_columns_supported(pos, true)?;
+    key.check_columns_supported(pos, KeyOrValue::Key)?;
     Ok(key)
 }
 
@@ -422,11 +425,7 @@ fn plan_group_step(
         .is_none_or(|window| matches!(window.window_kind, WindowKind::Tumbling(_)));
     let needs_index = aggregates
         .iter()
-        .any(|call| match call.value_index(relation.is_table) {
-            Some(ValueIndex::Distinct) => sources.indexes_distinct_values(),
-            Some(ValueIndex::Min | ValueIndex::Max) => true,
-            None => false,
-        });
+        .any(|call| needs_value_index(sources, call, relation));
     let has_value_index = can_index && needs_index;
 
     let counts_distinct = aggregates.iter().any(AggregateCall::is_count_distinct);
@@ -456,6 +455,15 @@ fn plan_group_step(
         aggregates,
         having,
     })
+}
+
+/// Returns whether `call` keeps its values in a value index, if the query's window allows one.
+fn needs_value_index(sources: &dyn SourceResolver, call: &AggregateCall, input: &Relation) -> bool {
+    match call.value_index(input.is_table) {
+        Some(ValueIndex::Distinct) => sources.indexes_distinct_values(),
+        Some(ValueIndex::Min | ValueIndex::Max) => true,
+        None => false,
+    }
 }
 
 /// Plans a query with grouping or aggregates.

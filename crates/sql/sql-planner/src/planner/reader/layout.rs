@@ -99,6 +99,7 @@ impl LayoutDecoder {
         }
     }
 
+    /// Implements [`LayoutDecoder::decode`] for JSON.
     #[inline]
     fn decode_json(
         &self,
@@ -124,10 +125,7 @@ impl LayoutDecoder {
     /// Returns the reason why the bytes are unreadable, or `None` if they are readable. `part` is `key` or `value`.
     pub(super) fn diagnose(&self, bytes: &[u8], part: &str) -> Option<String> {
         let SerdeLayout {
-            format,
-            columns,
-            wraps_single_value,
-            ..
+            format, columns, ..
         } = &self.layout;
         let first_are_valid = |count: usize| self.validate_first(bytes, count).is_some();
         if columns.is_empty() || first_are_valid(columns.len()) {
@@ -137,16 +135,7 @@ impl LayoutDecoder {
         let format_name = format.name();
         // If the bytes are invalid even when no column is checked, no column is to blame.
         if !first_are_valid(0) {
-            let detail = match (format, &columns[..]) {
-                (Format::SchemaBased(_), _) if format.needs_registry() => {
-                    ", or its schema is unknown".to_owned()
-                }
-                (Format::Delimited(_), _) => format!(" with {} fields", columns.len()),
-                (_, [(name, ty)]) if !wraps_single_value => {
-                    format!(" for column {name} of type {ty}")
-                }
-                _ => String::new(),
-            };
+            let detail = self.expected_form();
             return Some(format!("the {part} is not valid {format_name}{detail}"));
         }
 
@@ -157,6 +146,27 @@ impl LayoutDecoder {
         Some(format!(
             "column {name} in the {format_name} {part} is not a valid {ty}"
         ))
+    }
+
+    /// Returns the end of the message for bytes that are not valid in this format, whatever the types of the columns.
+    fn expected_form(&self) -> String {
+        let SerdeLayout {
+            format,
+            columns,
+            wraps_single_value,
+            ..
+        } = &self.layout;
+
+        match (format, &columns[..]) {
+            (Format::SchemaBased(_), _) if format.needs_registry() => {
+                ", or its schema is unknown".to_owned()
+            }
+            (Format::Delimited(_), _) => format!(" with {} fields", columns.len()),
+            (_, [(name, ty)]) if !wraps_single_value => {
+                format!(" for column {name} of type {ty}")
+            }
+            _ => String::new(),
+        }
     }
 
     /// Returns whether the bytes are valid in their format, whatever the types of the columns are.

@@ -115,6 +115,7 @@ impl Relation {
         Ok(self)
     }
 
+    /// Compiles the `OVER` clause of an aggregate. Fails if its frame is too large.
     fn compile_frame(
         &self,
         sources: &dyn SourceResolver,

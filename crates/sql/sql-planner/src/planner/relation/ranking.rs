@@ -7,7 +7,7 @@ use crate::ast::{
 use crate::compile::{Column, ColumnRole};
 use crate::error::{Result, error_at};
 use crate::expr::Expr;
-use crate::formats::{Format, SerdeLayout};
+use crate::formats::{Format, KeyOrValue, SerdeLayout};
 use crate::names::Identifier;
 use crate::planner::plan::ResultColumn;
 use crate::types::Type;
@@ -77,14 +77,14 @@ impl Select {
 
 /// Returns the highest value of the column `source.column` that can satisfy `test`.
 fn upper_bound(test: &Expression, source: &str, column: &str) -> Option<i64> {
-    // Returns the number if `value` is the column and `limit` is an integer literal.
-    let bound = |value: &Expression, limit: &Expression| match (&value.kind, &limit.kind) {
-        (Written::Column { table, name }, Written::Int(limit))
-            if name == column && table.as_deref().is_none_or(|table| table == source) =>
-        {
-            Some(i64::from(*limit))
+    let bound = |value: &Expression, limit: &Expression| {
+        if !is_column(value, source, column) {
+            return None;
         }
-        _ => None,
+        match limit.kind {
+            Written::Int(limit) => Some(i64::from(limit)),
+            _ => None,
+        }
     };
 
     match &test.kind {
@@ -106,6 +106,14 @@ fn upper_bound(test: &Expression, source: &str, column: &str) -> Option<i64> {
     }
 }
 
+/// Returns whether `value` is written as `column` or as `source.column`.
+fn is_column(value: &Expression, source: &str, column: &str) -> bool {
+    let Written::Column { table, name } = &value.kind else {
+        return false;
+    };
+    name == column && table.as_deref().is_none_or(|table| table == source)
+}
+
 impl Relation {
     /// Plans a query for which [`Select::is_ranking`] is true.
     pub(crate) fn plan_ranking(sources: &dyn SourceResolver, select: &Select) -> Result<Relation> {
@@ -124,57 +132,12 @@ impl Relation {
 
         let unranked = unranked_query(select, item_index, name, over);
         let input = Relation::from_unnamed_query(sources, pos, unranked)?;
-        let RelationNode::Queries(plans) = &input.node else {
-            unreachable!("a subquery should be a Queries node")
+        let ranking_input = RankingInput {
+            relation: input,
+            name,
+            over,
         };
-
-        let selected = &plans[0].columns;
-        let partition_width = over.partition_by.len();
-        let result_width = selected.len() - partition_width - over.order_by.len();
-        let rank_column = selected
-            .iter()
-            .position(|column| column.name == name.text)
-            .expect("the row number should keep its name");
-
-        let (result_columns, over_columns) = selected.split_at(result_width);
-        let (keys, key) = ranking_key(
-            result_columns,
-            &over_columns[..partition_width],
-            rank_column,
-            max_rank,
-        );
-        key.check_columns_supported(pos, true)?;
-
-        let as_value = |column: &Column| Column {
-            role: ColumnRole::Value,
-            ..column.clone()
-        };
-        let columns = input.columns[..result_width].iter().map(as_value).collect();
-        let first_source = input.first_source.clone();
-        let sort_keys = over
-            .order_by
-            .iter()
-            .map(|(_, sort_key)| *sort_key)
-            .collect();
-        let ranking = Ranking {
-            input,
-            result_width,
-            partition_width,
-            sort_keys,
-            rank_column,
-            max_rank,
-            key: key.clone(),
-        };
-
-        Ok(Relation {
-            node: RelationNode::Ranking(Box::new(ranking)),
-            columns,
-            is_table: true,
-            key,
-            window: None,
-            keys,
-            first_source,
-        })
+        ranking_input.rank(max_rank)
     }
 
     /// Returns whether the relation or one of its inputs is a [`Ranking`].
@@ -198,6 +161,84 @@ fn checked_max_rank(name: &Identifier, over: &RowNumber) -> Result<usize> {
         name.text
     );
     error_at(name.position, message)
+}
+
+/// The planned [`unranked_query`] of a ranking, and the `ROW_NUMBER` that it was derived from.
+struct RankingInput<'a> {
+    relation: Relation,
+    name: &'a Identifier,
+    over: &'a RowNumber,
+}
+
+impl RankingInput<'_> {
+    /// Returns the table of the first `max_rank` rows of each partition.
+    fn rank(self, max_rank: usize) -> Result<Relation> {
+        let RankingInput {
+            relation: input,
+            name,
+            over,
+        } = self;
+        let RelationNode::Queries(plans) = &input.node else {
+            unreachable!("a subquery should be a Queries node")
+        };
+
+        // The selected columns are those of the result, then those of `PARTITION BY`, then those of `ORDER BY`.
+        let selected = &plans[0].columns;
+        let partition_width = over.partition_by.len();
+        let result_width = selected.len() - partition_width - over.order_by.len();
+        let rank_column = selected
+            .iter()
+            .position(|column| column.name == name.text)
+            .expect("the row number should keep its name");
+
+        let (result_columns, over_columns) = selected.split_at(result_width);
+        let (keys, key) = ranking_key(
+            result_columns,
+            &over_columns[..partition_width],
+            rank_column,
+            max_rank,
+        );
+        key.check_columns_supported(name.position, KeyOrValue::Key)?;
+
+        let ranking = Ranking {
+            input,
+            result_width,
+            partition_width,
+            sort_keys: over
+                .order_by
+                .iter()
+                .map(|(_, sort_key)| *sort_key)
+                .collect(),
+            rank_column,
+            max_rank,
+            key,
+        };
+        Ok(ranking.into_relation(keys))
+    }
+}
+
+impl Ranking {
+    /// Returns the result of the ranking. `keys` has the result columns that equal each of its key columns.
+    fn into_relation(self, keys: Vec<Vec<Expr>>) -> Relation {
+        let as_value = |column: &Column| Column {
+            role: ColumnRole::Value,
+            ..column.clone()
+        };
+        let columns = self.input.columns[..self.result_width]
+            .iter()
+            .map(as_value)
+            .collect();
+
+        Relation {
+            columns,
+            is_table: true,
+            key: self.key.clone(),
+            window: None,
+            keys,
+            first_source: self.input.first_source.clone(),
+            node: RelationNode::Ranking(Box::new(self)),
+        }
+    }
 }
 
 /// Returns `select` with a placeholder for the row number at `item_index`, and the values of `OVER` as extra columns.
