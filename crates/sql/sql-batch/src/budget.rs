@@ -60,6 +60,8 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
+    /// Creates the budgets that all statements share. Spilling is disabled if `max_spill_bytes` is 0, or if no spill
+    /// directory can be created.
     pub(crate) fn new(
         memory: Budget,
         spill_dir: Option<&Path>,

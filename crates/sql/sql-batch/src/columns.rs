@@ -330,6 +330,7 @@ fn to_lists(values: &[Value], ty: &Type, item: &Type) -> Result<ArrayRef, ArrowE
     Ok(Arc::new(lists))
 }
 
+/// Converts values of the map type `ty` to a map array.
 fn to_maps(
     values: &[Value],
     ty: &Type,
@@ -365,6 +366,7 @@ fn to_maps(
     Ok(Arc::new(maps))
 }
 
+/// Converts values of the struct type `ty`, which has these `fields`, to a struct array.
 fn to_structs(
     values: &[Value],
     ty: &Type,

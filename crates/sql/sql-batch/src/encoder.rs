@@ -220,25 +220,28 @@ fn write_csv_rows(batch: &RecordBatch, delimiter: u8, out: &mut Vec<u8>) -> Resu
 
 /// Returns the text of each value, or `None` for `NULL`.
 fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>>> {
-    let nulls = column.logical_nulls();
-    let rows = (0..column.len()).map(|row| match &nulls {
-        Some(nulls) if nulls.is_null(row) => None,
-        _ => Some(row),
-    });
-
     if column.data_type().is_nested() {
-        let options = EncoderOptions::default()
-            .with_explicit_nulls(true)
-            .with_encoder_factory(Arc::new(Doubles));
-        let mut encoder = make_encoder(field, column.as_ref(), &options)?;
-        let mut to_json = |row: usize| {
-            let mut json = Vec::new();
-            encoder.encode(row, &mut json);
-            json
-        };
-        return Ok(rows.map(|row| row.map(&mut to_json)).collect());
+        json_fields(field, column)
+    } else {
+        text_fields(column)
     }
+}
 
+/// Formats nested values as JSON.
+fn json_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>>> {
+    let options = EncoderOptions::default()
+        .with_explicit_nulls(true)
+        .with_encoder_factory(Arc::new(Doubles));
+    let mut encoder = make_encoder(field, column.as_ref(), &options)?;
+
+    map_non_null(column, |row| {
+        let mut json = Vec::new();
+        encoder.encode(row, &mut json);
+        Ok(json)
+    })
+}
+
+fn text_fields(column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>>> {
     // PostgreSQL writes `bytea` as `\x` and hex digits. Arrow's formatter writes only the digits.
     let prefix = if sql_type(column.data_type()) == Type::Bytes {
         "\\x"
@@ -247,11 +250,26 @@ fn csv_fields(field: &FieldRef, column: &ArrayRef) -> Result<Vec<Option<Vec<u8>>
     };
     let options = FormatOptions::default();
     let formatter = ArrayFormatter::try_new(column.as_ref(), &options)?;
-    let to_text = |row: usize| -> Result<Vec<u8>> {
+
+    map_non_null(column, |row| {
         let text = formatter.value(row).try_to_string()?;
         Ok(format!("{prefix}{text}").into_bytes())
-    };
-    rows.map(|row| row.map(to_text).transpose()).collect()
+    })
+}
+
+/// Returns the result of `format` for each row of `column`, or `None` for a row that is `NULL`.
+fn map_non_null(
+    column: &ArrayRef,
+    mut format: impl FnMut(usize) -> Result<Vec<u8>>,
+) -> Result<Vec<Option<Vec<u8>>>> {
+    let nulls = column.logical_nulls();
+
+    let mut fields = Vec::with_capacity(column.len());
+    for row in 0..column.len() {
+        let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
+        fields.push(if is_null { None } else { Some(format(row)?) });
+    }
+    Ok(fields)
 }
 
 fn write_csv_line<'a>(

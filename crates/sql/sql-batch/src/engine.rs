@@ -221,6 +221,7 @@ impl Planner {
         )
     }
 
+    /// Parses `text`, resolves its names, rewrites it to PostgreSQL's semantics, and returns its unoptimized plan.
     fn plan_logical(
         &self,
         text: &str,
@@ -287,17 +288,7 @@ impl Planner {
         let catalogs = MemoryCatalogProviderList::new();
         catalogs.register_catalog(DATABASE.to_owned(), Arc::new(catalog));
 
-        // Each partition of each operator needs room for several batches, even while it spills.
-        let partitions = (memory_limit_bytes / MIN_PARTITION_BYTES).clamp(1, self.threads);
-        let partition_bytes = memory_limit_bytes / partitions;
-        let config = self
-            .template
-            .config()
-            .clone()
-            .with_target_partitions(partitions)
-            .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
-            .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))
-            .with_sort_in_place_threshold_bytes((partition_bytes / 32).min(1 << 20));
+        let config = self.statement_config(memory_limit_bytes);
 
         let state = budget::limit_planning(&self.template, interrupt)
             .with_config(config)
@@ -305,5 +296,20 @@ impl Planner {
             .with_runtime_env(self.budgets.runtime_env(account, memory_limit_bytes)?)
             .build();
         Ok(state)
+    }
+
+    /// Returns a configuration whose parallelism, batches and sort buffers suit a statement's memory limit.
+    fn statement_config(&self, memory_limit_bytes: usize) -> SessionConfig {
+        // Each partition of each operator needs room for several batches, even while it spills.
+        let partitions = (memory_limit_bytes / MIN_PARTITION_BYTES).clamp(1, self.threads);
+        let partition_bytes = memory_limit_bytes / partitions;
+
+        self.template
+            .config()
+            .clone()
+            .with_target_partitions(partitions)
+            .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
+            .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))
+            .with_sort_in_place_threshold_bytes((partition_bytes / 32).min(1 << 20))
     }
 }

@@ -65,6 +65,7 @@ impl fmt::Display for BatchError {
 impl std::error::Error for BatchError {}
 
 impl From<DataFusionError> for BatchError {
+    /// Unwraps a `BatchError` that passed through DataFusion, and gives any other error its PostgreSQL code.
     fn from(error: DataFusionError) -> BatchError {
         if let DataFusionError::External(cause) = error.find_root()
             && let Some(cause) = cause.downcast_ref::<BatchError>()

@@ -82,6 +82,25 @@ pub fn view_column_type(ty: &DataType) -> DataType {
     }
 }
 
+/// Sets `is_lossy` for each row whose value in `column` a record cannot hold exactly.
+fn mark_lossy_rows(column: &ArrayRef, is_lossy: &mut [bool]) -> Result<(), ArrowError> {
+    match Preserved::of(column.data_type()) {
+        Preserved::All => {}
+        Preserved::MultiplesOf(unit) => {
+            let times = cast(column, &DataType::Int64)?;
+            for (row, time) in times.as_primitive::<Int64Type>().iter().enumerate() {
+                is_lossy[row] |= time.is_some_and(|time| time % unit != 0);
+            }
+        }
+        Preserved::OnlyNull => {
+            for (row, is_lossy) in is_lossy.iter_mut().enumerate() {
+                *is_lossy |= column.is_valid(row);
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Computes the headers of the rows of a view.
 pub struct ExactRowWriter {
     rows: RowWriter,
@@ -103,20 +122,7 @@ impl ExactRowWriter {
         let mut is_lossy = vec![!view.has_lossless_values(); row_count];
 
         for column in columns {
-            match Preserved::of(column.data_type()) {
-                Preserved::All => {}
-                Preserved::MultiplesOf(unit) => {
-                    let times = cast(column, &DataType::Int64)?;
-                    for (row, time) in times.as_primitive::<Int64Type>().iter().enumerate() {
-                        is_lossy[row] |= time.is_some_and(|time| time % unit != 0);
-                    }
-                }
-                Preserved::OnlyNull => {
-                    for (row, is_lossy) in is_lossy.iter_mut().enumerate() {
-                        *is_lossy |= column.is_valid(row);
-                    }
-                }
-            }
+            mark_lossy_rows(column, &mut is_lossy)?;
         }
 
         Ok(ExactRowWriter {
@@ -197,9 +203,13 @@ impl ExactColumns {
             return Ok(converted);
         }
 
-        let mut picks: Vec<(usize, usize)> = (0..recorded.len()).map(|row| (0, row)).collect();
+        // `interleave` takes pairs of an array's position in its first argument and a row of that array.
+        const CONVERTED: usize = 0;
+        const EXACT: usize = 1;
+        let mut picks: Vec<(usize, usize)> =
+            (0..recorded.len()).map(|row| (CONVERTED, row)).collect();
         for (exact_row, position) in self.positions.iter().enumerate() {
-            picks[*position] = (1, exact_row);
+            picks[*position] = (EXACT, exact_row);
         }
         interleave(&[converted.as_ref(), exact.as_ref()], &picks)
     }

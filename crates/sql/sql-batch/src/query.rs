@@ -192,9 +192,7 @@ impl PlannedQuery {
             }
 
             attempt.start_output()?;
-            let fits =
-                |part: &RecordBatch| Result::Ok(budget::batch_bytes(part) <= MAX_BATCH_BYTES);
-            for part in budget::split_batch(batch, fits)? {
+            for part in budget::split_batch(batch, fits_result_batch)? {
                 let part = if is_explain {
                     plan_lines(&part, &schema)?
                 } else {
@@ -227,6 +225,10 @@ fn analyze_with_null_parameters(
     Ok(state
         .analyzer()
         .execute_and_check(plan, state.config_options(), |_, _| {})?)
+}
+
+fn fits_result_batch(batch: &RecordBatch) -> Result<bool> {
+    Ok(budget::batch_bytes(batch) <= MAX_BATCH_BYTES)
 }
 
 /// Returns the columns of the result of `plan`. `spellings` has PostgreSQL's and the catalog's name of each.

@@ -225,6 +225,8 @@ impl Resolver<'_> {
         }
     }
 
+    /// Resolves the `FROM` clause of one `SELECT`, and then its expressions and its `ORDER BY` in the scope of that
+    /// clause.
     fn resolve_select(
         &mut self,
         select: &mut Select,
@@ -238,20 +240,7 @@ impl Resolver<'_> {
             scope.append(self.resolve_joins(tables)?);
         }
 
-        for item in &select.projection {
-            if let SelectItem::ExprWithAlias { alias, .. } = item {
-                self.names.record_alias(alias);
-            }
-        }
-
-        select.projection =
-            scope.expand_struct_wildcards(std::mem::take(&mut select.projection))?;
-        let written = select.projection.clone();
-        calls::rewrite(select, &scope, self.user)?;
-        for (item, written) in select.projection.iter_mut().zip(&written) {
-            keep_name(item, written);
-        }
-        select.projection = scope.expand_wildcards(std::mem::take(&mut select.projection))?;
+        self.resolve_expressions(select, &scope)?;
 
         if let Some(order_by) = order_by {
             self.resolve_order_by(order_by, &select.projection, &scope)?;
@@ -261,6 +250,27 @@ impl Resolver<'_> {
         if let Some(window) = window {
             windows::apply_window(window, select, &scope)?;
         }
+        Ok(())
+    }
+
+    /// Expands the wildcards of `select` and rewrites its calls. Each result column keeps the name of what was written.
+    fn resolve_expressions(&mut self, select: &mut Select, scope: &Scope) -> Result<()> {
+        for item in &select.projection {
+            if let SelectItem::ExprWithAlias { alias, .. } = item {
+                self.names.record_alias(alias);
+            }
+        }
+
+        select.projection =
+            scope.expand_struct_wildcards(std::mem::take(&mut select.projection))?;
+
+        let written = select.projection.clone();
+        calls::rewrite(select, scope, self.user)?;
+        for (item, written) in select.projection.iter_mut().zip(&written) {
+            keep_name(item, written);
+        }
+
+        select.projection = scope.expand_wildcards(std::mem::take(&mut select.projection))?;
         Ok(())
     }
 
@@ -376,22 +386,14 @@ impl Resolver<'_> {
         name: &mut ObjectName,
         alias: &mut Option<TableAlias>,
     ) -> Result<Relation> {
-        // Search from the end, because an inner definition hides an outer one with the same name.
-        let cte =
-            simple_name(name).and_then(|name| self.ctes.iter().rfind(|cte| cte.name == name.value));
-        let (columns, table_schema) = match cte.map(|cte| (cte.columns.clone(), cte.relations)) {
-            Some((columns, relations)) => {
-                self.count_relations(relations)?;
+        let (columns, table_schema) = match self.find_common_table(name) {
+            Some(cte) => {
+                let columns = cte.columns.clone();
+                self.count_relations(cte.relations)?;
                 (columns, None)
             }
             None => {
-                let bound_column_count = self.apply_binding(name, alias)?;
-                let table = self.find_table(name)?;
-
-                let mut columns = table.visible_columns()?;
-                self.record_input(last_part(name)?, &table.source.name, columns.len());
-                // In a view, `*` must not include the columns that were added after the view was created.
-                columns.truncate(bound_column_count.unwrap_or(usize::MAX));
+                let (table, columns) = self.resolve_source(name, alias)?;
                 (Some(columns), Some(table.provider.schema()))
             }
         };
@@ -415,6 +417,28 @@ impl Resolver<'_> {
             columns,
             table_schema,
         })
+    }
+
+    fn find_common_table(&self, name: &ObjectName) -> Option<&CommonTable> {
+        let name = simple_name(name)?;
+        // Search from the end, because an inner definition hides an outer one with the same name.
+        self.ctes.iter().rfind(|cte| cte.name == name.value)
+    }
+
+    /// Finds the stream or table `name`, and records it as an input. Returns it with the columns that `*` selects.
+    fn resolve_source(
+        &mut self,
+        name: &mut ObjectName,
+        alias: &mut Option<TableAlias>,
+    ) -> Result<(Table, Vec<String>)> {
+        let bound_column_count = self.apply_binding(name, alias)?;
+        let table = self.find_table(name)?;
+
+        let mut columns = table.visible_columns()?;
+        self.record_input(last_part(name)?, &table.source.name, columns.len());
+        // In a view, `*` must not include the columns that were added after the view was created.
+        columns.truncate(bound_column_count.unwrap_or(usize::MAX));
+        Ok((table, columns))
     }
 
     /// Rewrites `factor` if it is `LATEST(table)`.
@@ -443,21 +467,7 @@ impl Resolver<'_> {
         let table = last_part(name)?;
         check_qualifiers(name)?;
 
-        let stored = syntax::stored_spelling(table);
-        let exact = self.sources.iter().find(|source| source.name == stored);
-        let folded = || {
-            self.sources
-                .iter()
-                .find(|source| batch_name(&source.name) == table.value)
-        };
-        let Some(source) = exact.or_else(folded) else {
-            let message = format!("unknown stream or table {stored}");
-            return Err(BatchError {
-                sqlstate: "42P01",
-                message,
-                missing_table: Some(stored),
-            });
-        };
+        let source = find_source(self.sources, table)?;
 
         if !self.names.tables.contains_key(&table.value) {
             let opened = Table {
@@ -536,6 +546,27 @@ fn latest_argument(function: &ObjectName, args: Option<&TableFunctionArgs>) -> O
         }
         _ => None,
     }
+}
+
+/// Returns the stream or table that `name` refers to. An exact spelling has priority over one that differs in case.
+fn find_source<'a>(sources: &'a [Arc<Source>], name: &Ident) -> Result<&'a Arc<Source>> {
+    let stored = syntax::stored_spelling(name);
+    if let Some(exact) = sources.iter().find(|source| source.name == stored) {
+        return Ok(exact);
+    }
+    if let Some(folded) = sources
+        .iter()
+        .find(|source| batch_name(&source.name) == name.value)
+    {
+        return Ok(folded);
+    }
+
+    let message = format!("unknown stream or table {stored}");
+    Err(BatchError {
+        sqlstate: "42P01",
+        message,
+        missing_table: Some(stored),
+    })
 }
 
 /// Returns whether a key of `ORDER BY` is the name of a result column. Fails if it names different expressions.

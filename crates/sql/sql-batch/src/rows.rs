@@ -55,6 +55,7 @@ enum Encoding {
 }
 
 impl Encoding {
+    /// Returns the encoding of values of type `ty`. Fails if a view cannot store them.
     fn of(ty: &DataType) -> Result<Encoding, ArrowError> {
         Ok(match ty {
             DataType::Null => Encoding::Null,

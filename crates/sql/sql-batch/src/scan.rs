@@ -137,6 +137,8 @@ impl TableProvider for TopicTable {
         Ok(filters.iter().map(support).collect())
     }
 
+    /// Plans a scan of the offsets that can pass `filters`. For the current rows of a table, adds the operators that
+    /// keep only the latest record of each key.
     async fn scan(
         &self,
         state: &dyn Session,

@@ -83,6 +83,7 @@ fn unwrap_explain(statement: &mut Statement) -> Result<&mut Statement> {
 }
 
 impl From<ParserError> for BatchError {
+    /// Rewords a message of the parser, such as `Expected: x, found: y at Line: 1, Column: 2`, as a syntax error.
     fn from(error: ParserError) -> BatchError {
         let text = match error {
             ParserError::RecursionLimitExceeded => {
@@ -205,53 +206,60 @@ pub(crate) fn standardize_quotes(statement: &mut Statement) -> Result<()> {
 
 /// Makes the column names of each `SELECT` unique, which DataFusion requires and PostgreSQL does not.
 pub(crate) fn rename_duplicate_columns(statement: &mut Statement) -> Result<()> {
-    struct Duplicates;
-    impl VisitorMut for Duplicates {
-        type Break = BatchError;
+    visit(statement, &mut DuplicateColumns)
+}
 
-        fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
-            for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
-                hide_ambiguous_columns(&cte.query, &mut cte.alias);
-            }
-            ControlFlow::Continue(())
+struct DuplicateColumns;
+
+impl VisitorMut for DuplicateColumns {
+    type Break = BatchError;
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<BatchError> {
+        for cte in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
+            hide_ambiguous_columns(&cte.query, &mut cte.alias);
         }
-
-        fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<BatchError> {
-            if let TableFactor::Derived {
-                subquery,
-                alias: Some(alias),
-                ..
-            } = factor
-            {
-                hide_ambiguous_columns(subquery, alias);
-            }
-            ControlFlow::Continue(())
-        }
-
-        fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<BatchError> {
-            let mut names = HashSet::new();
-            for (index, item) in select.projection.iter_mut().enumerate() {
-                let Some(name) = item_name(item).map(str::to_owned) else {
-                    continue;
-                };
-
-                let is_new = names.insert(name.clone());
-                if !is_new
-                    && let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } =
-                        item
-                {
-                    let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{index}"));
-                    *item = SelectItem::ExprWithAlias {
-                        expr: take(expr),
-                        alias,
-                    };
-                }
-            }
-            ControlFlow::Continue(())
-        }
+        ControlFlow::Continue(())
     }
 
-    visit(statement, &mut Duplicates)
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<BatchError> {
+        if let TableFactor::Derived {
+            subquery,
+            alias: Some(alias),
+            ..
+        } = factor
+        {
+            hide_ambiguous_columns(subquery, alias);
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<BatchError> {
+        rename_repeated_items(&mut select.projection);
+        ControlFlow::Continue(())
+    }
+}
+
+/// Appends its position to the name of each item that has the name of an earlier one.
+fn rename_repeated_items(items: &mut [SelectItem]) {
+    let mut names = HashSet::new();
+    for (index, item) in items.iter_mut().enumerate() {
+        let Some(name) = item_name(item).map(str::to_owned) else {
+            continue;
+        };
+
+        let is_new = names.insert(name.clone());
+        if is_new {
+            continue;
+        }
+
+        if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+            let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{index}"));
+            *item = SelectItem::ExprWithAlias {
+                expr: take(expr),
+                alias,
+            };
+        }
+    }
 }
 
 /// Returns the column names of a subquery, or `None` if they are not all known.
@@ -259,19 +267,25 @@ fn subquery_columns(body: &SetExpr) -> Option<Vec<&str>> {
     match body {
         SetExpr::Query(query) => subquery_columns(&query.body),
         SetExpr::SetOperation { left, .. } => subquery_columns(left),
-        SetExpr::Select(select) => match (select.projection.as_slice(), select.from.as_slice()) {
-            // `postgres` has wrapped a set operation. `resolve` has replaced every other unqualified `*`.
-            (
-                [SelectItem::Wildcard(_)],
-                [
-                    TableWithJoins {
-                        relation: TableFactor::Derived { subquery, .. },
-                        ..
-                    },
-                ],
-            ) => subquery_columns(&subquery.body),
-            (items, _) => items.iter().map(item_name).collect(),
+        // `postgres` may have wrapped a set operation in `SELECT *`. `resolve` has replaced every other unqualified
+        // `*`.
+        SetExpr::Select(select) => match wildcard_subquery(select) {
+            Some(subquery) => subquery_columns(&subquery.body),
+            None => select.projection.iter().map(item_name).collect(),
         },
+        _ => None,
+    }
+}
+
+/// Returns the subquery of `SELECT * FROM (subquery)`.
+fn wildcard_subquery(select: &Select) -> Option<&Query> {
+    let ([SelectItem::Wildcard(_)], [TableWithJoins { relation, .. }]) =
+        (&select.projection[..], &select.from[..])
+    else {
+        return None;
+    };
+    match relation {
+        TableFactor::Derived { subquery, .. } => Some(subquery),
         _ => None,
     }
 }

@@ -147,16 +147,6 @@ pub(super) fn limit_expression(
     memory: &Arc<ValueMemory>,
     stage: Stage,
 ) -> Result<Transformed<Expr>> {
-    let limited = |function: Arc<ScalarUDF>, args: Vec<Expr>| {
-        let call = LimitedCall {
-            function,
-            stage,
-            memory: Arc::clone(memory),
-            entry: AtomicUsize::new(0),
-        };
-        Transformed::yes(ScalarUDF::new_from_impl(call).call(args))
-    };
-
     expr.transform_up(|expr| {
         if !can_allocate(&expr, stage) {
             return Ok(Transformed::no(expr));
@@ -166,24 +156,29 @@ pub(super) fn limit_expression(
             return Ok(Transformed::no(expr));
         }
 
-        Ok(match expr {
+        let (function, args) = match expr {
+            // A call that was limited at an earlier stage gets a new wrapper instead of a second one.
             Expr::ScalarFunction(ScalarFunction { func, args }) => {
-                // A call that was limited at an earlier stage gets a new wrapper instead of a second one.
-                match func.inner().downcast_ref::<LimitedCall>() {
-                    Some(call) => limited(Arc::clone(&call.function), args),
-                    None => limited(func, args),
-                }
+                (Arc::clone(without_limit(&func)), args)
             }
             Expr::BinaryExpr(BinaryExpr { left, right, .. }) => {
                 let operands = vec![left.cast_to(&ty, schema)?, right.cast_to(&ty, schema)?];
-                limited(OperatorFunction::for_operands(2), operands)
+                (OperatorFunction::for_operands(2), operands)
             }
             // A `CASE` or a cast copies only the views of strings, but the whole of other values.
             _ if ty.is_nested() || ty == DataType::Binary => {
-                limited(OperatorFunction::for_operands(1), vec![expr])
+                (OperatorFunction::for_operands(1), vec![expr])
             }
-            _ => Transformed::no(expr),
-        })
+            _ => return Ok(Transformed::no(expr)),
+        };
+
+        let call = LimitedCall {
+            function,
+            stage,
+            memory: Arc::clone(memory),
+            entry: AtomicUsize::new(0),
+        };
+        Ok(Transformed::yes(ScalarUDF::new_from_impl(call).call(args)))
     })
 }
 

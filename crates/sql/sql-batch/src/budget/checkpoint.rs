@@ -82,6 +82,24 @@ fn add_checkpoint(
     Ok(checkpoint(operator, role))
 }
 
+/// Wraps `input` in the behavior of `role`. `rows` is the wanted number of rows in a batch.
+fn apply_role(
+    role: Role,
+    mut input: SendableRecordBatchStream,
+    rows: usize,
+    context: &TaskContext,
+) -> BoxStream<'static, Result<RecordBatch>> {
+    match role {
+        Role::Yield => input.boxed(),
+        Role::Coalesce => coalesce(input, rows),
+        Role::RunBlocking => {
+            stream::poll_fn(move |task| tokio::task::block_in_place(|| input.poll_next_unpin(task)))
+                .boxed()
+        }
+        Role::ReserveOutput => reserve_batches(input, context),
+    }
+}
+
 /// Makes the checkpoints below `plan` split their batches to suit it.
 fn with_limited_inputs(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let mut children: Vec<_> = plan.children().into_iter().cloned().collect();
@@ -180,6 +198,8 @@ impl ExecutionPlan for CheckpointExec {
         }))
     }
 
+    /// Runs the input in this checkpoint's role and under the statement's interrupt. Yields to the runtime after each
+    /// batch, and fails if one is too large.
     fn execute(
         &self,
         partition: usize,
@@ -192,18 +212,9 @@ impl ExecutionPlan for CheckpointExec {
         };
         let context = with_batch_rows(context, rows);
 
-        let mut input = self.input.execute(partition, Arc::clone(&context))?;
+        let input = self.input.execute(partition, Arc::clone(&context))?;
         let schema = input.schema();
-
-        let mut input = match self.role {
-            Role::Yield => input.boxed(),
-            Role::Coalesce => coalesce(input, rows),
-            Role::RunBlocking => stream::poll_fn(move |task| {
-                tokio::task::block_in_place(|| input.poll_next_unpin(task))
-            })
-            .boxed(),
-            Role::ReserveOutput => reserve_batches(input, &context),
-        };
+        let mut input = apply_role(self.role, input, rows, &context);
 
         let interrupt = self.attempt.interrupt.clone();
         let input =

@@ -158,16 +158,8 @@ fn repeated_bytes(batch: &RecordBatch, lists: &[ListUnnest]) -> usize {
 /// Checks that a full output batch of a join stays small if it consists of rows like those of `batch`. `wide_bytes` is
 /// the total size of the earlier batches of this input whose rows were too wide.
 fn check_join_input(batch: &RecordBatch, attempt: &Attempt, wide_bytes: &mut usize) -> Result<()> {
-    let row_bytes = |strings| {
-        batch
-            .columns()
-            .iter()
-            .map(|column| max_row_bytes(column, strings))
-            .sum::<usize>()
-    };
-
     let join_rows = attempt.plan.join_rows;
-    let widest = row_bytes(Strings::Included);
+    let widest = widest_row_bytes(batch, Strings::Included);
     let max_bytes = (attempt.memory_limit_bytes / attempt.tasks / 4).max(MAX_STEP_BYTES);
     if join_rows == 1 || widest.saturating_mul(join_rows) <= max_bytes {
         return Ok(());
@@ -183,7 +175,7 @@ fn check_join_input(batch: &RecordBatch, attempt: &Attempt, wide_bytes: &mut usi
         *wide_bytes += bytes;
     }
 
-    let copied_bytes = row_bytes(Strings::Excluded).saturating_mul(join_rows);
+    let copied_bytes = widest_row_bytes(batch, Strings::Excluded).saturating_mul(join_rows);
     if copied_bytes.max(*wide_bytes) > attempt.memory_limit_bytes {
         return Err(DataFusionError::ResourcesExhausted(format!(
             "the statement exceeded its memory limit of {} bytes in a join of rows of {widest} bytes; \
@@ -192,6 +184,15 @@ fn check_join_input(batch: &RecordBatch, attempt: &Attempt, wide_bytes: &mut usi
         )));
     }
     Ok(())
+}
+
+/// Returns an upper bound on the size of one row of `batch`.
+fn widest_row_bytes(batch: &RecordBatch, strings: Strings) -> usize {
+    batch
+        .columns()
+        .iter()
+        .map(|column| max_row_bytes(column, strings))
+        .sum::<usize>()
 }
 
 /// Estimates the memory that expressions need for a batch, assuming that each result is as large as its operands.

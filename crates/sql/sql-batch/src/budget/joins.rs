@@ -88,6 +88,7 @@ impl PhysicalOptimizerRule for UseSortMergeJoins {
         true
     }
 
+    /// Replaces each join that [`replaceable_join`] accepts with an equivalent sort-merge join.
     fn optimize(
         &self,
         plan: Arc<dyn ExecutionPlan>,

@@ -82,6 +82,8 @@ impl MemoryPool for StatementPool {
         self.shared.lock().force_resize(usage.total_bytes());
     }
 
+    /// Reserves `additional` bytes. Fails if they exceed the operator's share, the statement's limit or the shared
+    /// budget.
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
         let consumer = reservation.consumer();
         let mut usage = self.usage.lock();

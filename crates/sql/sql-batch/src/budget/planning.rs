@@ -145,7 +145,7 @@ fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNode
     }
 
     // `BETWEEN` becomes two comparisons. `coalesce` becomes a `CASE` that tests and returns all arguments but the last.
-    let mut repeated_operands = match expr {
+    let repeated_operands = match expr {
         Expr::Between(_) => 1,
         Expr::ScalarFunction(call) if matches!(call.name(), "coalesce" | "nvl") => {
             call.args.len().saturating_sub(1)
@@ -153,14 +153,15 @@ fn count_nodes(expr: &Expr, copies: usize, total: &mut usize) -> Result<TreeNode
         _ => 0,
     };
 
+    let mut position = 0;
     expr.apply_children(|operand| {
-        let copies = if repeated_operands > 0 {
-            2 * copies
-        } else {
-            copies
-        };
-        repeated_operands = repeated_operands.saturating_sub(1);
-        count_nodes(operand, copies, total)
+        let is_repeated = position < repeated_operands;
+        position += 1;
+        count_nodes(
+            operand,
+            if is_repeated { 2 * copies } else { copies },
+            total,
+        )
     })
 }
 
@@ -226,6 +227,7 @@ impl OptimizerRule for LimitedRule {
         self.rule.apply_order()
     }
 
+    /// Applies the rule, unless the statement is interrupted or the expressions of `plan` would grow too large.
     fn rewrite(
         &self,
         plan: LogicalPlan,

@@ -25,31 +25,37 @@ pub(crate) fn limit_windows(
     interrupt: &Interrupt,
     memory_limit_bytes: usize,
 ) -> Result<LogicalPlan> {
-    let limit = |mut expr: Expr| {
-        let Expr::WindowFunction(call) = &mut expr else {
-            return Ok(Transformed::no(expr));
-        };
-        let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun else {
-            return Ok(Transformed::no(expr));
-        };
-        if !call.params.distinct && CONSTANT_COST.contains(&function.name()) {
-            return Ok(Transformed::no(expr));
-        }
-
-        let limited = LimitedAggregate {
-            inner: Arc::clone(function),
-            interrupt: interrupt.clone(),
-            memory_limit_bytes,
-        };
-        *function = Arc::new(AggregateUDF::new_from_impl(limited));
-        Ok(Transformed::yes(expr))
-    };
-
+    let limit = |expr| Ok(limit_window_call(expr, interrupt, memory_limit_bytes));
     let limited = plan.transform_up_with_subqueries(|plan| match plan {
         LogicalPlan::Window(_) => plan.map_expressions(|expr| expr.transform_up(limit)),
         other => Ok(Transformed::no(other)),
     })?;
     Ok(limited.data)
+}
+
+/// Wraps the aggregate of a window function in a [`LimitedAggregate`], unless its cost is constant.
+fn limit_window_call(
+    mut expr: Expr,
+    interrupt: &Interrupt,
+    memory_limit_bytes: usize,
+) -> Transformed<Expr> {
+    let Expr::WindowFunction(call) = &mut expr else {
+        return Transformed::no(expr);
+    };
+    let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun else {
+        return Transformed::no(expr);
+    };
+    if !call.params.distinct && CONSTANT_COST.contains(&function.name()) {
+        return Transformed::no(expr);
+    }
+
+    let limited = LimitedAggregate {
+        inner: Arc::clone(function),
+        interrupt: interrupt.clone(),
+        memory_limit_bytes,
+    };
+    *function = Arc::new(AggregateUDF::new_from_impl(limited));
+    Transformed::yes(expr)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -23,6 +23,7 @@ const SHIFT_MS: i64 = 1_000_000_000_000_000;
 pub(super) struct Operators;
 
 impl ExprPlanner for Operators {
+    /// Plans `+` of two strings as a concatenation, and a comparison of a time column with a time in milliseconds.
     fn plan_binary_op(
         &self,
         expr: RawBinaryExpr,

@@ -113,13 +113,13 @@ fn take_bare_element(
     literal: &str,
 ) -> Result<Option<String>> {
     let mut element = String::new();
-    // White space is trimmed only after the first `escaped_bytes` bytes.
-    let mut escaped_bytes = 0;
+    // Escaped white space is part of the element, so trimming must stop at the last escaped character.
+    let mut last_escape_end = None;
     while let Some(character) = characters.next_if(|next| *next != ',') {
         match character {
             '\\' => {
                 element.push(characters.next().ok_or_else(|| malformed(literal))?);
-                escaped_bytes = element.len();
+                last_escape_end = Some(element.len());
             }
             '{' => return unsupported("a nested array literal", "Use ARRAY[..]."),
             '}' | '"' => return Err(malformed(literal)),
@@ -127,13 +127,21 @@ fn take_bare_element(
         }
     }
 
-    element.truncate(element.trim_ascii_end().len().max(escaped_bytes));
+    let trimmed_end = element.trim_ascii_end().len();
+    if let Some(escape_end) = last_escape_end {
+        // An element with an escape is neither empty nor `NULL`.
+        element.truncate(trimmed_end.max(escape_end));
+        return Ok(Some(element));
+    }
+
+    element.truncate(trimmed_end);
     if element.is_empty() {
         return Err(malformed(literal));
     }
-
-    let is_null = escaped_bytes == 0 && element.eq_ignore_ascii_case("null");
-    Ok(if is_null { None } else { Some(element) })
+    if element.eq_ignore_ascii_case("null") {
+        return Ok(None);
+    }
+    Ok(Some(element))
 }
 
 fn skip_whitespace(characters: &mut Peekable<Chars<'_>>) {
@@ -256,18 +264,7 @@ fn compare_column(
     operator: Operator,
     array: Typed,
 ) -> Result<Expr> {
-    let element = match &array.ty {
-        DataType::List(field) if *field.data_type() == DataType::Utf8 => TEXT,
-        DataType::List(field) => field.data_type().clone(),
-        DataType::Null => DataType::Null,
-        other => {
-            let message = format!(
-                "ANY and ALL require an array or a subquery, but found {}",
-                type_name(other)
-            );
-            return Err(sql_error(DATATYPE_MISMATCH, message));
-        }
-    };
+    let element = element_type(&array)?;
 
     // A NULL of the element type stands in for the elements, to convert `value` to the common type.
     let null_element = Typed::literal(ScalarValue::try_from(&element)?);
@@ -290,6 +287,22 @@ fn compare_column(
     Ok(result.expr)
 }
 
+/// Returns the type of the elements of the operand of `ANY` or `ALL`. Fails if it is not an array.
+fn element_type(array: &Typed) -> Result<DataType> {
+    Ok(match &array.ty {
+        DataType::List(field) if *field.data_type() == DataType::Utf8 => TEXT,
+        DataType::List(field) => field.data_type().clone(),
+        DataType::Null => DataType::Null,
+        other => {
+            let message = format!(
+                "ANY and ALL require an array or a subquery, but found {}",
+                type_name(other)
+            );
+            return Err(sql_error(DATATYPE_MISMATCH, message));
+        }
+    })
+}
+
 /// Compares each value in `args[0]` with the elements of the array in the same row of `args[1]`.
 fn compare_rows(quantifier: Quantifier, operator: Operator, args: &[ArrayRef]) -> Result<ArrayRef> {
     let arrays = args[1].as_list::<i32>();
@@ -305,11 +318,13 @@ fn compare_rows(quantifier: Quantifier, operator: Operator, args: &[ArrayRef]) -
     let tests = apply_cmp(operator, &values, &elements)?.into_array(rows.len())?;
 
     let mut tests = tests.as_boolean().iter();
-    let results = lengths().map(|(row, length)| {
+    let mut results = Vec::with_capacity(arrays.len());
+    for (row, length) in lengths() {
+        // A NULL array can have elements too, whose tests must be consumed.
         let result = reduce_tests(quantifier, tests.by_ref().take(length));
-        if arrays.is_valid(row) { result } else { None }
-    });
-    Ok(Arc::new(results.collect::<BooleanArray>()))
+        results.push(if arrays.is_valid(row) { result } else { None });
+    }
+    Ok(Arc::new(BooleanArray::from(results)))
 }
 
 /// Joins the comparisons of one row with SQL's `OR` or `AND`, in which `None` is NULL. Consumes all of `tests`.

@@ -244,16 +244,17 @@ fn to_text(args: &[ArrayRef]) -> Result<ArrayRef> {
             let interval = array.as_primitive::<IntervalMonthDayNanoType>().value(row);
             Ok(interval_text(interval))
         }),
-        DataType::Binary => texts(&|row| {
-            let bytes = array.as_binary::<i32>().value(row);
-            let mut text = "\\x".to_owned();
-            for byte in bytes {
-                text += &format!("{byte:02x}");
-            }
-            Ok(text)
-        }),
+        DataType::Binary => texts(&|row| Ok(bytea_text(array.as_binary::<i32>().value(row)))),
         _ => checked_cast(array, &DataType::Utf8View),
     }
+}
+
+fn bytea_text(bytes: &[u8]) -> String {
+    let mut text = "\\x".to_owned();
+    for byte in bytes {
+        text += &format!("{byte:02x}");
+    }
+    text
 }
 
 /// Converts Rust's shortest scientific notation to PostgreSQL's format, which is positional for exponents from -4 to
@@ -273,15 +274,17 @@ fn float_text(scientific: &str, max_exponent: i32) -> String {
 
     let sign = if mantissa.starts_with('-') { "-" } else { "" };
     let digits = mantissa.replace(['-', '.'], "");
-    let distance = exponent.unsigned_abs() as usize;
     if exponent < 0 {
-        return format!("{sign}0.{}{digits}", "0".repeat(distance - 1));
+        let leading_zeros = exponent.unsigned_abs() as usize - 1;
+        return format!("{sign}0.{}{digits}", "0".repeat(leading_zeros));
     }
 
-    match digits.split_at_checked(distance + 1) {
-        Some((whole, fraction)) if !fraction.is_empty() => format!("{sign}{whole}.{fraction}"),
-        _ => format!("{sign}{digits}{}", "0".repeat(distance + 1 - digits.len())),
+    let whole_digits = exponent.unsigned_abs() as usize + 1;
+    if digits.len() <= whole_digits {
+        return format!("{sign}{digits:0<whole_digits$}");
     }
+    let (whole, fraction) = digits.split_at(whole_digits);
+    format!("{sign}{whole}.{fraction}")
 }
 
 /// Formats a non-negative number of microseconds as `HH:MM:SS`, with a fraction if there is one.

@@ -536,27 +536,31 @@ pub(super) fn age(args: &[ArrayRef]) -> Result<ArrayRef> {
     let starts = integers(&args[1])?;
 
     map_rows::<IntervalMonthDayNanoArray, IntervalMonthDayNano>(args, |row| {
-        let end = ends.value(row);
-        let start = starts.value(row);
-        let later = to_civil(end.max(start))?;
-        let earlier = to_civil(end.min(start))?;
-
-        let mut micros = time_micros(later.time()) - time_micros(earlier.time());
-        let mut days = i64::from(later.day() - earlier.day());
-        let mut months = i64::from(later.year() - earlier.year()) * 12
-            + i64::from(later.month() - earlier.month());
-
-        // A negative field borrows from the next larger one.
-        if micros < 0 {
-            micros += DAY_US;
-            days -= 1;
-        }
-        if days < 0 {
-            days += i64::from(earlier.days_in_month());
-            months -= 1;
-        }
-
-        let sign = if end < start { -1 } else { 1 };
-        interval(sign * months, sign * days, sign * micros)
+        calendar_difference(ends.value(row), starts.value(row))
     })
+}
+
+/// Subtracts two timestamps field by field. As in PostgreSQL, a borrowed month has the length of the earlier one's
+/// month.
+fn calendar_difference(end: i64, start: i64) -> Result<IntervalMonthDayNano> {
+    let later = to_civil(end.max(start))?;
+    let earlier = to_civil(end.min(start))?;
+
+    let mut micros = time_micros(later.time()) - time_micros(earlier.time());
+    let mut days = i64::from(later.day() - earlier.day());
+    let mut months =
+        i64::from(later.year() - earlier.year()) * 12 + i64::from(later.month() - earlier.month());
+
+    // A negative field borrows from the next larger one.
+    if micros < 0 {
+        micros += DAY_US;
+        days -= 1;
+    }
+    if days < 0 {
+        days += i64::from(earlier.days_in_month());
+        months -= 1;
+    }
+
+    let sign = if end < start { -1 } else { 1 };
+    interval(sign * months, sign * days, sign * micros)
 }

@@ -40,6 +40,7 @@ impl ExprPlanner for PostgresExpressions {
         arrays::plan_subscript(raw, schema)
     }
 
+    /// Plans the calls that the syntax rewrite has inserted, and those of the functions with PostgreSQL's semantics.
     fn plan_scalar(
         &self,
         raw: RawScalarExpr,
@@ -180,15 +181,10 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
     }
 
     let (operand, tests) = match case.expr {
-        // The operand is converted together with the tests, as the last of them, and is then taken out.
         Some(operand) => {
-            tests.push(Typed::of(*operand, schema)?);
-            let mut tests = comparable(tests)?;
-            for test in &mut tests {
-                numbers::merge_zeros(test, schema);
-            }
-            let operand = tests.pop().map(Box::new);
-            (operand, tests)
+            let (operand, tests) =
+                comparable_with_operand(Typed::of(*operand, schema)?, tests, schema)?;
+            (Some(Box::new(operand)), tests)
         }
         None => {
             let conditions = tests
@@ -211,6 +207,25 @@ fn resolve_case(case: Case, schema: &DFSchema) -> Result<Expr> {
     Ok(Expr::Case(Case::new(operand, branches, otherwise)))
 }
 
+/// Converts the operand of a `CASE` and its `WHEN` values, so that they compare as in PostgreSQL.
+fn comparable_with_operand(
+    operand: Typed,
+    mut values: Vec<Typed>,
+    schema: &DFSchema,
+) -> Result<(Expr, Vec<Expr>)> {
+    values.push(operand);
+    let mut converted = comparable(values)?;
+    for value in &mut converted {
+        numbers::merge_zeros(value, schema);
+    }
+
+    let operand = converted
+        .pop()
+        .expect("the operand should be the last value");
+    Ok((operand, converted))
+}
+
+/// Converts the operands of `LIKE` to text, and its pattern to one that escapes with a backslash.
 fn resolve_like(like: Like, schema: &DFSchema) -> Result<Expr> {
     let value = Typed::of(*like.expr, schema)?.coerce(&TEXT)?;
     let pattern = Typed::of(*like.pattern, schema)?.coerce(&TEXT)?;

@@ -11,7 +11,7 @@ use datafusion::arrow::datatypes::{
     DataType, Decimal128Type, Decimal256Type, IntervalMonthDayNano, IntervalMonthDayNanoType, i256,
 };
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{Column, DFSchema, Result};
 use datafusion::functions_aggregate::expr_fn::max;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable, LogicalPlan, Projection, when};
@@ -189,6 +189,16 @@ pub(super) fn group_by_length(aggregate: Aggregate) -> Result<Transformed<Logica
     calls.extend(key_calls);
     let grouped = Aggregate::try_new(aggregate.input, groups, calls)?;
 
+    restore_interval_keys(grouped, &names, interval_positions).map(Transformed::yes)
+}
+
+/// Projects `grouped` to the columns `names`. Its further columns hold the encoded intervals that replace the lengths
+/// at `interval_positions`.
+fn restore_interval_keys(
+    grouped: Aggregate,
+    names: &[Column],
+    interval_positions: Vec<usize>,
+) -> Result<LogicalPlan> {
     let mut columns: Vec<Expr> = grouped
         .schema
         .columns()
@@ -196,6 +206,7 @@ pub(super) fn group_by_length(aggregate: Aggregate) -> Result<Transformed<Logica
         .map(Expr::Column)
         .collect();
     let encoded_keys = columns.split_off(names.len());
+
     for (position, encoded) in interval_positions.into_iter().zip(encoded_keys) {
         // The length is NULL in a grouping set that omits this key.
         let key = when(columns[position].clone().is_not_null(), decode(encoded)).end()?;
@@ -204,7 +215,7 @@ pub(super) fn group_by_length(aggregate: Aggregate) -> Result<Transformed<Logica
     }
 
     let projection = Projection::try_new(columns, Arc::new(LogicalPlan::Aggregate(grouped)))?;
-    Ok(Transformed::yes(LogicalPlan::Projection(projection)))
+    Ok(LogicalPlan::Projection(projection))
 }
 
 /// Applies [`use_length`] to an item of `GROUP BY`, which is a key or a grouping set.

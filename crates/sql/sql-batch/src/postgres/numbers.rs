@@ -253,6 +253,7 @@ pub(super) fn decimal_arithmetic(op: Arithmetic, left: Typed, right: Typed) -> T
         return checked(op, left, right, decimal_type(digits, scale));
     }
 
+    // A result that needs too many digits gives up decimal places first.
     let scale = if fits {
         scale
     } else {

@@ -47,41 +47,31 @@ impl Template {
     pub(super) fn parse(template: &str) -> Result<Template> {
         let mut parts = Vec::new();
         let mut rest = template;
+        // False from an `FM` to the next pattern or unquoted literal.
         let mut padded = true;
-        let mut quoted = false;
 
         while let Some(first) = rest.chars().next() {
-            let mut length = first.len_utf8();
-            if first == '\\' {
-                return unsupported(
-                    "a backslash in a date template",
-                    "Concatenate the text instead.",
-                );
-            } else if first == '"' {
-                quoted = !quoted;
-            } else if quoted {
-                parts.push(Part::Literal(first));
+            if first == '"' {
+                rest = take_quoted_literals(&rest[1..], &mut parts)?;
             } else if spelling(rest, "FM").is_some() {
+                rest = &rest["FM".len()..];
                 padded = false;
-                length = "FM".len();
             } else if let Some((pattern, case)) = leading_pattern(rest) {
-                if spelling(&rest[pattern.len()..], "TH").is_some() {
+                rest = &rest[pattern.len()..];
+                if spelling(rest, "TH").is_some() {
                     return unsupported("the suffix TH in a date template", "Remove the suffix.");
                 }
-
                 parts.push(Part::Field {
                     pattern,
                     case,
                     padded,
                 });
                 padded = true;
-                length = pattern.len();
             } else {
-                parts.push(Part::Literal(first));
+                rest = &rest[first.len_utf8()..];
+                parts.push(Part::literal(first)?);
                 padded = true;
             }
-
-            rest = &rest[length..];
         }
 
         Ok(Template(parts))
@@ -120,34 +110,21 @@ impl Template {
             )
         };
 
-        let mut year = None;
-        let mut month = 1;
-        let mut day = 1;
-        let mut time_us = 0;
-
+        let mut fields = ParsedFields {
+            year: None,
+            month: 1,
+            day: 1,
+            time_us: 0,
+        };
         let mut rest = text.trim();
-        for part in &self.0 {
-            let Part::Field { pattern, .. } = *part else {
-                rest = skip_separator(rest).ok_or_else(invalid)?;
-                continue;
-            };
 
-            let mut number = |digits: usize, limit: i64| {
-                take_number(&mut rest, digits, limit).ok_or_else(invalid)
-            };
-            match pattern {
-                "YYYY" => year = Some(number(4, 9999)?),
-                "MM" => month = number(2, 12)?,
-                "DD" => day = number(2, 31)?,
-                "HH24" => time_us += number(2, 23)? * HOUR_US,
-                "MI" => time_us += number(2, 59)? * MINUTE_US,
-                "SS" => time_us += number(2, 59)? * SECOND_US,
-                "MS" => time_us += take_fraction_us(&mut rest, 3).ok_or_else(invalid)?,
-                "US" => time_us += take_fraction_us(&mut rest, 6).ok_or_else(invalid)?,
-                "MON" | "MONTH" => {
-                    month = take_month(&mut rest, pattern == "MON").ok_or_else(invalid)?
+        for part in &self.0 {
+            match *part {
+                Part::Literal(_) => rest = skip_separator(rest).ok_or_else(invalid)?,
+                Part::Field { pattern, .. } if READABLE_PATTERNS.contains(&pattern) => {
+                    fields.read(pattern, &mut rest).ok_or_else(invalid)?;
                 }
-                _ => {
+                Part::Field { pattern, .. } => {
                     return unsupported(
                         &format!("parsing the pattern {pattern}"),
                         "Use YYYY, MM, DD, HH24, MI, SS.",
@@ -156,8 +133,10 @@ impl Template {
             }
         }
 
-        match year {
-            Some(year) if rest.is_empty() => Ok(midnight(year, month, day)? + time_us),
+        match fields.year {
+            Some(year) if rest.is_empty() => {
+                Ok(midnight(year, fields.month, fields.day)? + fields.time_us)
+            }
             Some(_) => Err(invalid()),
             None => unsupported("parsing a date without a year", "Add YYYY to the template."),
         }
@@ -182,6 +161,60 @@ fn spelling(text: &str, pattern: &str) -> Option<Case> {
         let is_name =
             ["Month", "Mon", "Day", "Dy"].contains(&start) && start.eq_ignore_ascii_case(pattern);
         is_name.then_some(Case::Capitalized)
+    }
+}
+
+impl Part {
+    /// Returns the part for a character of literal text. Fails for a backslash, which PostgreSQL reads as an escape.
+    fn literal(character: char) -> Result<Part> {
+        if character == '\\' {
+            return unsupported(
+                "a backslash in a date template",
+                "Concatenate the text instead.",
+            );
+        }
+        Ok(Part::Literal(character))
+    }
+}
+
+/// Appends the characters before the closing quote, or else all of `text`, to `parts`. Returns the text after them.
+fn take_quoted_literals<'a>(text: &'a str, parts: &mut Vec<Part>) -> Result<&'a str> {
+    let (quoted, rest) = text.split_once('"').unwrap_or((text, ""));
+    for character in quoted.chars() {
+        parts.push(Part::literal(character)?);
+    }
+    Ok(rest)
+}
+
+/// The patterns that [`ParsedFields::read`] supports.
+const READABLE_PATTERNS: [&str; 10] = [
+    "YYYY", "MM", "MON", "MONTH", "DD", "HH24", "MI", "SS", "MS", "US",
+];
+
+/// The fields of a timestamp that have been read so far.
+struct ParsedFields {
+    year: Option<i64>,
+    month: i64,
+    day: i64,
+    time_us: i64,
+}
+
+impl ParsedFields {
+    /// Consumes the field for `pattern` from the start of `rest`. Returns `None` if the text does not match it.
+    fn read(&mut self, pattern: &str, rest: &mut &str) -> Option<()> {
+        match pattern {
+            "YYYY" => self.year = Some(take_number(rest, 4, 9999)?),
+            "MM" => self.month = take_number(rest, 2, 12)?,
+            "MON" | "MONTH" => self.month = take_month(rest, pattern == "MON")?,
+            "DD" => self.day = take_number(rest, 2, 31)?,
+            "HH24" => self.time_us += take_number(rest, 2, 23)? * HOUR_US,
+            "MI" => self.time_us += take_number(rest, 2, 59)? * MINUTE_US,
+            "SS" => self.time_us += take_number(rest, 2, 59)? * SECOND_US,
+            "MS" => self.time_us += take_fraction_us(rest, 3)?,
+            "US" => self.time_us += take_fraction_us(rest, 6)?,
+            _ => return None,
+        }
+        Some(())
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) const SET_OPERATION: &str = "set operation";
 pub(super) struct SetOperationTypes;
 
 impl RelationPlanner for SetOperationTypes {
+    /// Plans a subquery that is marked as a set operation, and converts its operands to common types.
     fn plan_relation(
         &self,
         relation: TableFactor,
@@ -135,6 +136,7 @@ fn replace_columns(plan: &LogicalPlan, values: Vec<Expr>) -> Result<LogicalPlan>
         .build()
 }
 
+/// Returns `join` with other inputs, and the schema that follows from them.
 fn rejoin(join: Join, left: LogicalPlan, right: LogicalPlan) -> Result<LogicalPlan> {
     let Join {
         on,

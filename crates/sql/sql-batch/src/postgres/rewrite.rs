@@ -60,6 +60,7 @@ impl VisitorMut for Rewriter {
         flow(fetch_to_limit(query).and_then(|()| rename_shadowing_columns(query)))
     }
 
+    /// Restores the positions in `ORDER BY`, resolves the row counts, and marks the set operations in `WITH`.
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
         // DataFusion reads `ORDER BY 1` as a position only if the number is bare.
         for key in order_keys(&mut query.order_by) {
@@ -102,6 +103,7 @@ impl VisitorMut for Rewriter {
         Flow::Continue(())
     }
 
+    /// Restores the numbers that DataFusion reads only if they are bare: positions in `GROUP BY`, and window frames.
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
         if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
             keys.iter_mut().for_each(unmark_number);
@@ -442,6 +444,7 @@ fn quantify(
     }
 }
 
+/// Replaces PostgreSQL's aliases of aggregates, and marks the call if its types must be converted.
 fn rewrite_call(mut function: Function) -> Expr {
     if let Some(WindowType::WindowSpec(window)) = &mut function.over {
         unmark_frame(window);
@@ -550,31 +553,25 @@ fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
         keys.extend(on);
     }
 
-    let mut inputs = HashSet::new();
-    for key in &mut keys {
-        while let Expr::Nested(inner) = key {
-            **key = take(inner);
-        }
-        // A key that is a bare name means the result column in PostgreSQL too.
-        if !matches!(key, Expr::Identifier(_)) {
-            collect_names(key, &mut inputs);
-        }
-    }
+    let inputs = names_in_expressions(&mut keys);
     if inputs.is_empty() {
         return Ok(());
     }
 
-    let mut names = Vec::new();
+    let names: Vec<Option<String>> = select
+        .projection
+        .iter()
+        .map(|item| named_item(item).map(|(name, _)| name))
+        .collect();
+
     let mut is_renamed = false;
     for (position, item) in select.projection.iter_mut().enumerate() {
-        let name = named_item(item).map(|(name, _)| name);
-        names.push(name.clone());
-        if let Some(name) = name
-            && inputs.contains(&name)
+        if let Some(name) = &names[position]
+            && inputs.contains(name)
             && let Some(expr) = take_renamable(item)
         {
             let alias = quoted(&format!("{name}{DUPLICATE_SEPARATOR}{position}"));
-            redirect_bare_keys(&mut keys, &name, &alias);
+            redirect_bare_keys(&mut keys, name, &alias);
             *item = SelectItem::ExprWithAlias { expr, alias };
             is_renamed = true;
         }
@@ -585,6 +582,21 @@ fn rename_shadowing_columns(query: &mut Query) -> Result<()> {
     } else {
         Ok(())
     }
+}
+
+/// Removes the parentheses around each of `keys`, and returns the names that occur in those that are not bare names.
+fn names_in_expressions(keys: &mut [&mut Expr]) -> HashSet<String> {
+    let mut names = HashSet::new();
+    for key in keys {
+        while let Expr::Nested(inner) = key {
+            **key = take(inner);
+        }
+        // A key that is a bare name means the result column in PostgreSQL too.
+        if !matches!(key, Expr::Identifier(_)) {
+            collect_names(key, &mut names);
+        }
+    }
+    names
 }
 
 /// Takes the expression out of a select item, unless the item is a wildcard or a column without an alias.
@@ -659,23 +671,26 @@ fn unwrap_result(query: &mut Query) {
     match &mut *query.body {
         SetExpr::Query(inner) if query.order_by.is_none() => unwrap_result(inner),
         SetExpr::Select(select) => {
-            if let [
-                TableWithJoins {
-                    relation:
-                        TableFactor::Derived {
-                            subquery,
-                            alias: Some(alias),
-                            ..
-                        },
-                    ..
-                },
-            ] = select.from.as_slice()
-                && alias.name.value == RENAMED
-            {
-                *query = (**subquery).clone();
+            if let Some(subquery) = renamed_subquery(select) {
+                *query = subquery.clone();
             }
         }
         _ => {}
+    }
+}
+
+/// Returns the query that [`restore_names`] has wrapped in `select`, if it has.
+fn renamed_subquery(select: &Select) -> Option<&Query> {
+    let [TableWithJoins { relation, .. }] = select.from.as_slice() else {
+        return None;
+    };
+    match relation {
+        TableFactor::Derived {
+            subquery,
+            alias: Some(alias),
+            ..
+        } if alias.name.value == RENAMED => Some(subquery),
+        _ => None,
     }
 }
 

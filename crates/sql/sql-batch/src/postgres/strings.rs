@@ -38,8 +38,11 @@ fn map_text(name: &str, value: Typed, convert: fn(&str) -> Result<String>) -> Re
 
 /// Computes `upper`, `lower` or `initcap`. Each character maps to one character, so `ß` has no uppercase form.
 pub(super) fn change_case(name: &str, value: Typed) -> Typed {
-    let first_is_upper = name != "lower";
-    let rest_is_upper = name == "upper";
+    let case = match name {
+        "upper" => LetterCase::Upper,
+        "lower" => LetterCase::Lower,
+        _ => LetterCase::Capitalized,
+    };
 
     call(name, vec![value], TEXT, move |args| {
         let mut results = StringViewBuilder::with_capacity(args[0].len());
@@ -47,21 +50,38 @@ pub(super) fn change_case(name: &str, value: Typed) -> Typed {
 
         for text in args[0].as_string_view() {
             result.clear();
-            let mut is_upper = first_is_upper;
-            for character in text.unwrap_or_default().chars() {
-                result.push(if is_upper {
-                    to_upper(character)
-                } else {
-                    to_lower(character)
-                });
-                let ends_word = first_is_upper && !character.is_alphanumeric();
-                is_upper = rest_is_upper || ends_word;
-            }
+            append_in_case(text.unwrap_or_default(), case, &mut result);
             results.append_option(text.map(|_| &result));
         }
 
         Ok(Arc::new(results.finish()))
     })
+}
+
+#[derive(Clone, Copy)]
+enum LetterCase {
+    Upper,
+    Lower,
+    /// Only the first character of each run of letters and digits is uppercase.
+    Capitalized,
+}
+
+fn append_in_case(text: &str, case: LetterCase, to: &mut String) {
+    match case {
+        LetterCase::Upper => to.extend(text.chars().map(to_upper)),
+        LetterCase::Lower => to.extend(text.chars().map(to_lower)),
+        LetterCase::Capitalized => {
+            let mut starts_word = true;
+            for character in text.chars() {
+                to.push(if starts_word {
+                    to_upper(character)
+                } else {
+                    to_lower(character)
+                });
+                starts_word = !character.is_alphanumeric();
+            }
+        }
+    }
 }
 
 /// Applies Unicode's simple uppercase mapping. The standard library has only the full mapping.
@@ -109,23 +129,25 @@ fn convert_regex(pattern: &str) -> String {
             continue;
         }
 
-        let mut copied_bytes = character.len_utf8();
-        match character {
-            '[' => {
-                copied_bytes = opening_bracket_bytes(rest, in_brackets);
-                in_brackets = true;
-            }
-            ']' => in_brackets = false,
-            _ => {}
-        }
-        converted.push_str(&rest[..copied_bytes]);
-        rest = &rest[copied_bytes..];
+        let taken_bytes = if character == '[' {
+            opening_bracket_bytes(rest, in_brackets)
+        } else {
+            character.len_utf8()
+        };
+        let (taken, after) = rest.split_at(taken_bytes);
+        converted.push_str(taken);
+        rest = after;
 
-        if character == '\\'
-            && let Some(escaped) = rest.chars().next()
-        {
-            push_escaped(&mut converted, escaped);
-            rest = &rest[escaped.len_utf8()..];
+        match character {
+            '[' => in_brackets = true,
+            ']' => in_brackets = false,
+            '\\' => {
+                if let Some(escaped) = rest.chars().next() {
+                    push_escaped(&mut converted, escaped);
+                    rest = &rest[escaped.len_utf8()..];
+                }
+            }
+            _ => {}
         }
     }
 

@@ -7,6 +7,7 @@ use super::operators::exactly;
 use super::types::unify;
 use datafusion::arrow::array::{ArrayRef, AsArray, UInt64Array};
 use datafusion::arrow::compute::take;
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions_aggregate::expr_fn::array_agg;
@@ -36,10 +37,7 @@ pub(super) fn plan_comparison(
         .map(Expr::Column)
         .collect();
     for (position, (value, field)) in values.iter_mut().zip(fields).enumerate() {
-        // A NULL of the column's type stands in for the column, to convert `value` to the common type.
-        let null = ScalarValue::try_from(field.data_type())?;
-        let item = Typed::of(Expr::Literal(null, None), schema)?;
-        let [converted, _] = exactly(unify(vec![Typed::of(value.clone(), schema)?, item])?)?;
+        let converted = convert_for_column(value.clone(), field.data_type(), schema)?;
         *value = converted.expr;
 
         if intervals::compares_by_length(&converted.ty)? {
@@ -58,6 +56,15 @@ pub(super) fn plan_comparison(
         subquery.subquery = Arc::new(LogicalPlanBuilder::from(plan).project(columns)?.build()?);
     }
     Ok(())
+}
+
+/// Converts `value` to the type that it has in common with a column of type `column_type`.
+fn convert_for_column(value: Expr, column_type: &DataType, schema: &DFSchema) -> Result<Typed> {
+    // A NULL stands in for the column.
+    let null = ScalarValue::try_from(column_type)?;
+    let item = Typed::of(Expr::Literal(null, None), schema)?;
+    let [converted, _] = exactly(unify(vec![Typed::of(value, schema)?, item])?)?;
+    Ok(converted)
 }
 
 /// Plans a scalar subquery. DataFusion converts a correlated one to a join only if it is aggregated, so the rows of any

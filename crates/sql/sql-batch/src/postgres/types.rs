@@ -326,6 +326,7 @@ pub(super) fn comparable(mut values: Vec<Typed>) -> Result<Vec<Expr>> {
 pub(super) struct PostgresTypes;
 
 impl TypePlanner for PostgresTypes {
+    /// Maps a SQL type to its Arrow type where PostgreSQL differs from DataFusion. Returns `None` for the others.
     fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
         let ty = match sql_type {
             SqlType::Timestamp(None | Some(6), TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => {

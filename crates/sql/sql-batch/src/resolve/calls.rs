@@ -10,8 +10,8 @@ use crate::functions::TIME_COLUMNS;
 use crate::resolve::qualifiers::{DATABASE, SCHEMA};
 use crate::syntax::{self, column_name, function_name};
 use datafusion::sql::sqlparser::ast::{
-    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
-    ObjectName, Query, Value, VisitMut, VisitorMut,
+    DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, Query, Value, VisitMut, VisitorMut,
 };
 use sql_planner::ScalarFunction;
 use std::ops::ControlFlow;
@@ -141,13 +141,7 @@ impl Rewriter<'_> {
             return Ok(None);
         };
 
-        let has_modifier = list.duplicate_treatment.is_some()
-            || !list.clauses.is_empty()
-            || function.filter.is_some()
-            || function.over.is_some()
-            || function.null_treatment.is_some()
-            || !function.within_group.is_empty();
-        if has_modifier {
+        if has_modifier(function, list) {
             return Err(BatchError::unsupported(&format!(
                 "{name} with DISTINCT, ORDER BY, FILTER or OVER"
             )));
@@ -156,6 +150,16 @@ impl Rewriter<'_> {
         arguments.extend(position.iter().flatten());
         expression(&text, &arguments).map(Some)
     }
+}
+
+/// Returns whether a call with the argument list `list` has a clause that only aggregates and window functions accept.
+fn has_modifier(function: &Function, list: &FunctionArgumentList) -> bool {
+    list.duplicate_treatment.is_some()
+        || !list.clauses.is_empty()
+        || function.filter.is_some()
+        || function.over.is_some()
+        || function.null_treatment.is_some()
+        || !function.within_group.is_empty()
 }
 
 /// Returns the standard SQL for a call of `name`, or `None` if the call needs no expansion. The placeholders stand for

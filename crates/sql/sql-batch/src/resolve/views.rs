@@ -204,6 +204,7 @@ impl<'a> Resolver<'a> {
         Ok(Some(relation))
     }
 
+    /// Parses and resolves the query of `view`. Fails if the views of the statement become too large or too deep.
     fn resolve_view_query(&mut self, view: &'a PlainView) -> Result<Box<Query>> {
         self.expansion.expanded_bytes += view.query.len();
         if self.expansion.expanded_bytes > EXPANDED_BYTES_MAX {

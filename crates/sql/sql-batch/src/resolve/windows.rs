@@ -87,24 +87,17 @@ fn parse_window(kind: &str, durations_ms: &[i64]) -> Result<Window> {
 
 /// Adds the columns `windowstart` and `windowend` to the first relation, and groups by them.
 pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -> Result<()> {
-    let (Some(first), Some(relation)) = (select.from.first_mut(), scope.relations.first()) else {
+    let (Some(from), Some(relation)) = (select.from.first_mut(), scope.relations.first()) else {
         return Err(BatchError::new("42601", "WINDOW requires FROM"));
     };
-    check_windowed_join(window, &first.relation, scope)?;
+    let factor = &mut from.relation;
+    check_windowed_join(window, factor, scope)?;
 
     let GroupByExpr::Expressions(groups, _) = &mut select.group_by else {
         return Err(BatchError::unsupported("WINDOW with GROUP BY ALL"));
     };
-    // Replace positions such as `GROUP BY 1` with their expressions. The bounds are removed here, because
-    // they cannot be keys of the sessions that define them, and are added back at the end.
-    for group in groups.iter_mut() {
-        if let Some(expr) = selected_at(group, &select.projection) {
-            *group = expr.clone();
-        }
-    }
-    groups.retain(|group| !matches!(column_name(group), Some("windowstart" | "windowend")));
+    reduce_to_keys(groups, &select.projection);
 
-    let factor = &mut first.relation;
     let name = relation.name.as_str();
     let time = row_time(relation, "WINDOW")?;
     match window {
@@ -123,6 +116,17 @@ pub(super) fn apply_window(window: Window, select: &mut Select, scope: &Scope) -
 
     groups.extend([qualified(name, "windowstart"), qualified(name, "windowend")]);
     Ok(())
+}
+
+/// Replaces positions such as `GROUP BY 1` with their expressions, and removes the window bounds, which cannot be keys
+/// of the sessions that define them.
+fn reduce_to_keys(groups: &mut Vec<Expr>, items: &[SelectItem]) {
+    for group in groups.iter_mut() {
+        if let Some(expr) = selected_at(group, items) {
+            *group = expr.clone();
+        }
+    }
+    groups.retain(|group| !matches!(column_name(group), Some("windowstart" | "windowend")));
 }
 
 /// Fails if `window` cannot be computed from the `first` relation of `scope` alone, before the joins.
@@ -236,19 +240,23 @@ pub(super) fn apply_within(condition: &mut Expr, scope: &mut Scope) -> Result<()
         scope.joined_times.push(row_time(first, "WITHIN")?);
     }
 
-    // The time of a joined row is the latest time of the records that it consists of.
-    let times: Vec<&Expr> = scope.joined_times.iter().collect();
-    let text = if times.len() == 1 {
-        "$1".to_owned()
-    } else {
-        format!("greatest({})", placeholders(1, times.len()))
-    };
-    let left = template::expression(&text, &times)?;
+    let left = latest_time(&scope.joined_times)?;
 
     let text = format!("$1 AND $2 >= $3 - {before_ms} AND $2 <= $3 + {after_ms}");
     *condition = template::expression(&text, &[&*condition, &right, &left])?;
     scope.joined_times.push(right);
     Ok(())
+}
+
+/// Returns the time of a joined row, which is the latest of the `times` of the records that it consists of.
+fn latest_time(times: &[Expr]) -> Result<Expr> {
+    let times: Vec<&Expr> = times.iter().collect();
+    let text = if times.len() == 1 {
+        "$1".to_owned()
+    } else {
+        format!("greatest({})", placeholders(1, times.len()))
+    };
+    template::expression(&text, &times)
 }
 
 /// Removes the marker, which is the leftmost operand of a chain of `OR`.

@@ -86,6 +86,7 @@ fn damaged() -> ArrowError {
 }
 
 impl ColumnReader {
+    /// Creates an empty reader for values of type `ty`.
     fn new(ty: &DataType) -> Result<ColumnReader, ArrowError> {
         let values = match ty {
             DataType::List(element) | DataType::Map(element, _) => Values::Lists {
@@ -120,6 +121,7 @@ impl ColumnReader {
         })
     }
 
+    /// Consumes one encoded value from `input`. Returns `None` if it is damaged.
     fn read(&mut self, input: &mut &[u8]) -> Option<()> {
         if *input.first()? == NULL_TAG {
             *input = &input[1..];
@@ -182,6 +184,7 @@ impl ColumnReader {
         }
     }
 
+    /// Returns the values that have been read as an array of the column's type.
     fn finish(mut self) -> Result<ArrayRef, ArrowError> {
         let length = self.nulls.len();
         let nulls = self.nulls.finish();

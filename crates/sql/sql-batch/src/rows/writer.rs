@@ -113,6 +113,7 @@ impl RowWriter {
 }
 
 impl ColumnWriter {
+    /// Converts `array` to the widest type of its encoding.
     fn new(array: &dyn Array) -> Result<ColumnWriter, ArrowError> {
         let values = match Encoding::of(array.data_type())? {
             Encoding::Null => Values::Null,
@@ -173,6 +174,7 @@ impl ColumnWriter {
         self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row))
     }
 
+    /// Appends the encoding of the value at position `row`.
     fn write(&self, row: usize, bytes: &mut Vec<u8>) {
         if self.is_null(row) {
             bytes.push(NULL_TAG);

@@ -137,32 +137,16 @@ impl SourceBatchBuilder {
         decoder: &RecordDecoder,
         record: &RecordFacts<'_>,
     ) -> Result<(), AppendError> {
-        let window = decoder.window();
         let mut outcome = Ok(());
 
         for (column, builder) in self.columns.iter().zip(&mut self.builders) {
-            let appended = match column.origin {
-                Origin::Key(field) | Origin::Declared(field) => builder.append(decoder.cell(field)),
-                Origin::WindowStart => {
-                    builder.append_value(&Value::from(window.map(|(start, _)| start)))
-                }
-                Origin::WindowEnd => builder.append_value(&Value::from(window.map(|(_, end)| end))),
-                Origin::RowTime => builder.append_value(&Value::BigInt(record.row_time_ms)),
-                Origin::Partition => builder.append_value(&Value::Int(record.partition)),
-                Origin::Offset => builder.append_value(&Value::BigInt(record.offset)),
-                Origin::RecordTimestamp => {
-                    builder.append_value(&Value::BigInt(record.timestamp_ms))
-                }
-                Origin::IsTombstone => builder.append_value(&Value::Boolean(record.is_tombstone)),
-                Origin::CanonicalKey => {
-                    self.canonical_key.clear();
-                    decoder.write_canonical_key(
-                        record.key.unwrap_or_default(),
-                        &mut self.canonical_key,
-                    );
-                    builder.append_bytes(&self.canonical_key)
-                }
-            };
+            let appended = append_field(
+                builder,
+                column.origin,
+                decoder,
+                record,
+                &mut self.canonical_key,
+            );
 
             if appended.is_none() {
                 // All columns must have the same length, so the row is completed despite the error.
@@ -215,4 +199,34 @@ fn new_builders(columns: &[ScanColumn]) -> Vec<ColumnBuilder> {
         .iter()
         .map(|column| ColumnBuilder::new(&column.ty))
         .collect()
+}
+
+/// Appends the part of the current record that `origin` selects. Returns `None` if `builder` cannot represent it.
+#[inline]
+fn append_field(
+    builder: &mut ColumnBuilder,
+    origin: Origin,
+    decoder: &RecordDecoder,
+    record: &RecordFacts<'_>,
+    key_buffer: &mut Vec<u8>,
+) -> Option<()> {
+    match origin {
+        Origin::Key(field) | Origin::Declared(field) => builder.append(decoder.cell(field)),
+        Origin::WindowStart => {
+            builder.append_value(&Value::from(decoder.window().map(|(start, _)| start)))
+        }
+        Origin::WindowEnd => {
+            builder.append_value(&Value::from(decoder.window().map(|(_, end)| end)))
+        }
+        Origin::RowTime => builder.append_value(&Value::BigInt(record.row_time_ms)),
+        Origin::Partition => builder.append_value(&Value::Int(record.partition)),
+        Origin::Offset => builder.append_value(&Value::BigInt(record.offset)),
+        Origin::RecordTimestamp => builder.append_value(&Value::BigInt(record.timestamp_ms)),
+        Origin::IsTombstone => builder.append_value(&Value::Boolean(record.is_tombstone)),
+        Origin::CanonicalKey => {
+            key_buffer.clear();
+            decoder.write_canonical_key(record.key.unwrap_or_default(), key_buffer);
+            builder.append_bytes(key_buffer)
+        }
+    }
 }

@@ -59,6 +59,7 @@ impl ScanColumn {
 }
 
 impl SourceColumns {
+    /// Returns the visible columns of `source`, followed by its pseudocolumns.
     pub(super) fn of(source: &Source) -> Result<SourceColumns, ArrowError> {
         let mut columns = match source.view_columns() {
             Some(_) => columns_of_view(source)?,
@@ -134,6 +135,7 @@ pub(super) fn declared_columns(source: &Source) -> Vec<ScanColumn> {
     columns
 }
 
+/// Returns the columns of a materialized view in the order of its query, each with a unique name.
 pub(super) fn columns_of_view(view: &Source) -> Result<Vec<ScanColumn>, ArrowError> {
     let fields = fields_in_order(view);
     let view_columns = view.view_columns().unwrap_or_default();

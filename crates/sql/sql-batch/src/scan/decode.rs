@@ -132,6 +132,7 @@ impl ScanTask {
     ) -> Result<()> {
         let base_offset = batch.header.base_offset.0;
         let mut max_bytes = UNRESERVED_BATCH_BYTES;
+        // The decompressed size is not known in advance, so retry with more memory until the records fit.
         let mut records = loop {
             match batch.records(scratch, max_bytes) {
                 Ok(records) => break records,
@@ -143,8 +144,17 @@ impl ScanTask {
             tokio::task::yield_now().await;
         };
 
+        self.read_all_records(&mut records, range).await
+    }
+
+    /// Reads `records` until they end or the scan's limit is reached. Flushes full batches, and yields regularly.
+    async fn read_all_records(
+        &mut self,
+        records: &mut RecordIter<'_>,
+        range: &PartitionRange,
+    ) -> Result<()> {
         loop {
-            let has_more = self.read_records(&mut records, range)?;
+            let has_more = self.read_records(records, range)?;
 
             if self.is_full() {
                 self.flush().await?;
@@ -164,22 +174,32 @@ impl ScanTask {
     fn reserve_more_than(&self, bytes: usize, partition: i32, offset: i64) -> Result<usize> {
         let max_bytes = 2 * bytes;
 
-        let limit = if max_bytes <= MAX_DECOMPRESSED_BYTES {
-            // The records are held twice: decompressed, and in Arrow columns.
-            if self.reservation.try_resize(2 * max_bytes).is_ok() {
-                return Ok(max_bytes);
-            }
-            "the statement's memory limit"
-        } else {
-            "the limit for one batch"
-        };
+        if max_bytes > MAX_DECOMPRESSED_BYTES {
+            return Err(self.batch_too_large(bytes, partition, offset, "the limit for one batch"));
+        }
 
-        Err(DataFusionError::ResourcesExhausted(format!(
+        // The records are held twice: decompressed, and in Arrow columns.
+        match self.reservation.try_resize(2 * max_bytes) {
+            Ok(()) => Ok(max_bytes),
+            Err(_) => {
+                Err(self.batch_too_large(bytes, partition, offset, "the statement's memory limit"))
+            }
+        }
+    }
+
+    fn batch_too_large(
+        &self,
+        bytes: usize,
+        partition: i32,
+        offset: i64,
+        limit: &str,
+    ) -> DataFusionError {
+        DataFusionError::ResourcesExhausted(format!(
             "the record batch in topic {}, partition {partition}, offset {offset} decompresses to more than {} MiB, \
              which exceeds {limit}",
             self.spec.source.topic,
             bytes >> 20
-        )))
+        ))
     }
 
     /// Reads records until the task must flush, yield or stop. Returns false at the end of the batch.
@@ -276,6 +296,7 @@ impl ScanTask {
         Ok(if has_row { Some(row_time) } else { None })
     }
 
+    /// Appends the row of the record that has just been decoded, and counts it against the batch size and the limit.
     fn append_row(&mut self, record: &RecordView<'_>, partition: i32, row_time: i64) -> Result<()> {
         let mut exact_row = None;
         if self.spec.source.is_view {

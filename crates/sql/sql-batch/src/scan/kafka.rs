@@ -105,6 +105,7 @@ impl TopicReader for KafkaTopicReader {
         Ok(offsets.into_iter().map(if_found).collect())
     }
 
+    /// Fetches `ranges` in a task on the client's runtime, which ends when the returned stream is dropped.
     async fn fetch(
         &self,
         topic: &str,
@@ -181,39 +182,30 @@ async fn fetch_ranges(
         max_bytes: MAX_FETCH_BYTES,
         ..ConsumerOptions::default()
     };
-    let mut consumer = Consumer::new(client, options);
-
-    let mut waiting = ranges.into_iter();
-    // The offsets that remain in each assigned partition.
-    let mut unread = BTreeMap::<i32, Range<i64>>::new();
+    let mut reader = RangeReader {
+        consumer: Consumer::new(client, options),
+        topic,
+        waiting: ranges.into_iter(),
+        unread: BTreeMap::new(),
+    };
     let mut last_progress = Instant::now();
 
     loop {
-        while unread.len() < MAX_ACTIVE_PARTITIONS
-            && let Some(PartitionRange { partition, offsets }) = waiting.next()
-        {
-            consumer
-                .assign(topic, partition, Start::Offset(offsets.start))
-                .await
-                .map_err(client_error)?;
-            unread.insert(partition, offsets);
-        }
-        if unread.is_empty() {
+        reader.assign_waiting_ranges().await?;
+        if reader.unread.is_empty() {
             return Ok(());
         }
 
-        let polled = consumer
+        let polled = reader
+            .consumer
             .poll_with_timeout(stall_timeout)
             .await
             .map_err(|_| stalled(topic, stall_timeout))?;
         for records in polled.map_err(client_error)? {
             let partition = records.partition;
-            let Some(offsets) = take_offsets(&mut unread, partition, records.next_offset()) else {
+            let Some(offsets) = reader.advance(partition, records.next_offset()) else {
                 continue;
             };
-            if !unread.contains_key(&partition) {
-                consumer.unassign(topic, partition);
-            }
 
             let bytes = records.copy_data_batches().map_err(client_error)?;
             let batches = FetchedBatches {
@@ -230,6 +222,40 @@ async fn fetch_ranges(
         if last_progress.elapsed() > stall_timeout {
             return Err(stalled(topic, stall_timeout));
         }
+    }
+}
+
+/// A consumer that reads ranges of a topic, at most [`MAX_ACTIVE_PARTITIONS`] at a time.
+struct RangeReader<'a> {
+    consumer: Consumer,
+    topic: &'a str,
+    /// The ranges whose partitions have not been assigned yet.
+    waiting: std::vec::IntoIter<PartitionRange>,
+    /// The offsets that remain in each assigned partition.
+    unread: BTreeMap<i32, Range<i64>>,
+}
+
+impl RangeReader<'_> {
+    async fn assign_waiting_ranges(&mut self) -> Result<()> {
+        while self.unread.len() < MAX_ACTIVE_PARTITIONS
+            && let Some(PartitionRange { partition, offsets }) = self.waiting.next()
+        {
+            self.consumer
+                .assign(self.topic, partition, Start::Offset(offsets.start))
+                .await
+                .map_err(client_error)?;
+            self.unread.insert(partition, offsets);
+        }
+        Ok(())
+    }
+
+    /// Takes the unread offsets that a fetch up to `next_offset` covers, and unassigns `partition` if none remain.
+    fn advance(&mut self, partition: i32, next_offset: i64) -> Option<Range<i64>> {
+        let offsets = take_offsets(&mut self.unread, partition, next_offset)?;
+        if !self.unread.contains_key(&partition) {
+            self.consumer.unassign(self.topic, partition);
+        }
+        Some(offsets)
     }
 }
 

@@ -172,6 +172,7 @@ impl ExecutionPlan for LatestRowExec {
         )?))
     }
 
+    /// Reduces the sorted records of one partition of the input to the latest row of each key.
     fn execute(
         &self,
         partition: usize,

@@ -85,6 +85,7 @@ impl MemoryTopicReader {
         self.fetched_offsets.load(Ordering::Relaxed)
     }
 
+    /// Returns the stored batches that overlap `ranges`, grouped as fetches.
     fn split_into_fetches(&self, topic: &str, ranges: &[PartitionRange]) -> Vec<FetchedBatches> {
         let logs = self.logs.lock();
         let mut fetches = Vec::new();

@@ -130,6 +130,7 @@ impl Checker {
         ])
     }
 
+    /// Counts the set operations in `body`, and rejects `BY NAME`. Does not recurse, because a chain can be long.
     fn check_set_operations(&mut self, body: &SetExpr) -> Result<()> {
         let mut pending = vec![body];
         while let Some(body) = pending.pop() {
@@ -214,6 +215,7 @@ fn check_expression(expr: &Expr) -> Result<()> {
     }
 }
 
+/// Rejects the unsupported joins and clauses of a `SELECT`.
 fn check_select(select: &Select) -> Result<()> {
     select.from.iter().try_for_each(check_joins)?;
 

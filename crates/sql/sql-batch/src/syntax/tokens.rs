@@ -190,6 +190,7 @@ fn missing_parentheses(tokens: &[TokenWithSpan]) -> HashMap<usize, Token> {
         let token = &pair[0].token;
         let next = &pair[1].token;
 
+        // A comma or a closing parenthesis ends the item that was given an opening parenthesis.
         if ends_item(token)
             && let Some(list) = open.last_mut()
             && list.is_enclosing_item
@@ -205,6 +206,7 @@ fn missing_parentheses(tokens: &[TokenWithSpan]) -> HashMap<usize, Token> {
             }),
             Token::RParen | Token::RBracket => {
                 let Some(closed) = open.pop() else { continue };
+                // An item such as `(a + b) * 2` starts with a parenthesis but continues after it, so it is enclosed.
                 if let Some(list) = open.last_mut()
                     && starts_grouping_item(tokens, list.position, closed.position)
                     && !ends_item(next)
@@ -228,9 +230,7 @@ fn starts_grouping_item(tokens: &[TokenWithSpan], list: usize, start: usize) -> 
 
 /// Returns the tokens that replace `token` and whatever this function consumes from `input`.
 fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Result<Vec<Token>> {
-    const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
-
-    let [next, second, third] = input.peek_tokens::<3>();
+    let [next, second] = input.peek_tokens::<2>();
 
     if is_word(&token, &["FOR"]) && is_word(&next, &["SYSTEM_TIME"]) && is_word(&second, &["AS"]) {
         return as_of(input);
@@ -238,26 +238,8 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     if token == Token::Assignment {
         return Ok(vec![Token::RArrow]);
     }
-
-    if let (Token::Arrow, Token::Word(field)) = (&token, &next) {
-        input.advance_token();
-        let stored = if field.quote_style.is_some() {
-            field.value.clone()
-        } else {
-            field.value.to_uppercase()
-        };
-        return Ok(subscript(Token::DoubleQuotedString(batch_name(&stored))));
-    }
-
-    // `->*` can be two tokens or one.
-    let is_split_wildcard = token == Token::Arrow && next == Token::Mul;
-    if is_split_wildcard {
-        input.advance_token();
-    }
-    if is_split_wildcard
-        || matches!(&token, Token::CustomBinaryOperator(operator) if operator == "->*")
-    {
-        return Ok(subscript(Token::make_word("*", Some(MARKER_QUOTE))));
+    if let Some(field) = take_arrow_operand(&token, &next, input) {
+        return Ok(subscript(field));
     }
 
     if can_start_query(previous) && is_word(&token, &["TABLE"]) && matches!(next, Token::Word(_)) {
@@ -268,16 +250,13 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
         ]);
     }
 
-    if is_word(&token, &["WINDOW"]) {
-        let is_named = matches!(next, Token::Word(_))
-            && is_word(&second, &WINDOW_KINDS)
-            && third == Token::LParen;
-        if is_named {
+    if is_word(&token, &["WINDOW"])
+        && let Some(name_tokens) = window_name_length(input)
+    {
+        for _ in 0..name_tokens {
             input.advance_token();
         }
-        if is_named || (is_word(&next, &WINDOW_KINDS) && second == Token::LParen) {
-            return window(input);
-        }
+        return window(input);
     }
 
     if is_word(&token, &["WITHIN"])
@@ -290,6 +269,42 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     }
 
     Ok(vec![token])
+}
+
+/// If `token` starts `->field` or `->*`, consumes the rest of that, and returns the subscript that stands for it.
+fn take_arrow_operand(token: &Token, next: &Token, input: &mut Parser<'_>) -> Option<Token> {
+    match (token, next) {
+        (Token::Arrow, Token::Word(field)) => {
+            input.advance_token();
+            let stored = if field.quote_style.is_some() {
+                field.value.clone()
+            } else {
+                field.value.to_uppercase()
+            };
+            Some(Token::DoubleQuotedString(batch_name(&stored)))
+        }
+        // `->*` can be two tokens or one.
+        (Token::Arrow, Token::Mul) => {
+            input.advance_token();
+            Some(Token::make_word("*", Some(MARKER_QUOTE)))
+        }
+        (Token::CustomBinaryOperator(operator), _) if operator == "->*" => {
+            Some(Token::make_word("*", Some(MARKER_QUOTE)))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the number of tokens, 0 or 1, before a window's kind and its parenthesis. Returns `None` if those do not
+/// follow, as in the standard `WINDOW` clause.
+fn window_name_length(input: &Parser<'_>) -> Option<usize> {
+    const WINDOW_KINDS: [&str; 3] = ["TUMBLING", "HOPPING", "SESSION"];
+
+    match input.peek_tokens::<3>() {
+        [Token::Word(_), kind, Token::LParen] if is_word(&kind, &WINDOW_KINDS) => Some(1),
+        [kind, Token::LParen, _] if is_word(&kind, &WINDOW_KINDS) => Some(0),
+        _ => None,
+    }
 }
 
 fn subscript(index: Token) -> Vec<Token> {
