@@ -70,6 +70,7 @@ struct Port {
 }
 
 impl Dataflow {
+    /// Compiles the inputs and the operators of `plan`, and links each to the node that consumes its rows.
     pub(crate) fn compile(
         plan: &Plan,
         sources: &[Arc<Source>],
@@ -86,6 +87,7 @@ impl Dataflow {
 
         let mut nodes: Vec<CompiledNode> = Vec::new();
         for (index, node) in plan.nodes.iter().enumerate() {
+            // A plan lists each node after its children, so those are compiled already.
             for (number, child) in node.children.iter().enumerate() {
                 nodes[*child].parent = Some(Port {
                     node: index,
@@ -154,6 +156,8 @@ impl Dataflow {
         self.deliver(Some(Port { node, number: 0 }), rows, context, result)
     }
 
+    /// Passes `delta` to the port `to`, and what that emits on to its parents. Without a port, `delta` is a change of
+    /// the view's result. Fails if the batch has written too much state.
     fn deliver(
         &self,
         to: Option<Port>,
@@ -184,6 +188,7 @@ impl Dataflow {
 }
 
 impl CompiledInput {
+    /// Compiles the steps of `input`, each for the column types that the previous one produces.
     fn new(
         input: &plan::Input,
         source: &Arc<Source>,
@@ -239,6 +244,7 @@ impl CompiledInput {
     }
 }
 
+/// Creates the operator for the node at position `index` of `plan`.
 fn compile_operator(
     plan: &Plan,
     index: usize,

@@ -33,6 +33,7 @@ const NODES_MAX: usize = 500;
 /// The optimizer rule that would move `now()` out of its comparisons.
 const COMMON_SUBEXPRESSION_RULE: &str = "common_sub_expression_eliminate";
 
+/// Optimizes a query and converts it to the plan of a view. Fails if its result cannot be maintained incrementally.
 pub(crate) fn lower(query: &LogicalQuery) -> PlanResult<Plan> {
     let analyzed = query.analyze()?;
     let functions = Functions::of(&analyzed)?;
@@ -41,21 +42,7 @@ pub(crate) fn lower(query: &LogicalQuery) -> PlanResult<Plan> {
     if sources.is_empty() {
         return unsupported("a query that reads no stream or table", "use CREATE VIEW");
     }
-    if any_expression(&analyzed, is_volatile)? {
-        return unsupported(
-            "a function such as random()",
-            "its result would not be the same twice",
-        );
-    }
-
-    // This rule would move `now()` out of its comparisons, where alone it can become a time filter.
-    let has_clock = any_expression(&analyzed, is_clock)?;
-    let skipped_rules: &[&str] = if has_clock {
-        &[COMMON_SUBEXPRESSION_RULE]
-    } else {
-        &[]
-    };
-    let optimized = query.optimize(analyzed, skipped_rules)?;
+    let optimized = optimize(query, analyzed)?;
 
     let mut lowering = Lowering {
         query,
@@ -86,6 +73,25 @@ pub(crate) fn lower(query: &LogicalQuery) -> PlanResult<Plan> {
         key: result.key,
         description: format!("Plan:\n{}\n", optimized.display_indent()),
     })
+}
+
+/// Optimizes `analyzed`, the plan of `query`. Fails if it calls a volatile function.
+fn optimize(query: &LogicalQuery, analyzed: LogicalPlan) -> PlanResult<LogicalPlan> {
+    if any_expression(&analyzed, is_volatile)? {
+        return unsupported(
+            "a function such as random()",
+            "its result would not be the same twice",
+        );
+    }
+
+    // This rule would move `now()` out of its comparisons, where alone it can become a time filter.
+    let has_clock = any_expression(&analyzed, is_clock)?;
+    let skipped_rules: &[&str] = if has_clock {
+        &[COMMON_SUBEXPRESSION_RULE]
+    } else {
+        &[]
+    };
+    query.optimize(analyzed, skipped_rules)
 }
 
 /// Returns the streams and tables that `plan` reads.
@@ -123,6 +129,7 @@ struct Lowering<'a> {
 }
 
 impl Lowering<'_> {
+    /// Adds the nodes that compute `plan`, and returns their result.
     fn lower(&mut self, plan: &LogicalPlan) -> PlanResult<Relation> {
         if self.is_constant(plan)? {
             let rows = self.constant_rows(plan)?;
@@ -195,7 +202,11 @@ impl Lowering<'_> {
         let position = self
             .sources
             .iter()
-            .position(|known| known.name == source.name);
+            .position(|known| known.name == source.name)
+            .expect("the optimizer should add no source");
+        if self.query.rows_of(scan) == TableRows::History {
+            return Ok(self.history(position, scan.projected_schema.fields()));
+        }
 
         let columns: Vec<String> = scan
             .projected_schema
@@ -205,11 +216,6 @@ impl Lowering<'_> {
             .collect();
         let types = types_of(&scan.projected_schema);
         let key = table_key(&source, &columns);
-
-        let position = position.expect("the optimizer should add no source");
-        if self.query.rows_of(scan) == TableRows::History {
-            return Ok(self.history(position, scan.projected_schema.fields()));
-        }
 
         let input = self.inputs.len();
         self.inputs.push(Input {
@@ -228,15 +234,8 @@ impl Lowering<'_> {
 
     /// Reads every record of the table at `source` in the plan's sources, as a row with these `fields`.
     fn history(&mut self, source: usize, fields: &Fields) -> Relation {
-        // The rows of a table's input have its columns, followed by all extra ones.
         let extra = extra_table_fields();
-        let is_extra = |field: &&Field| extra.iter().any(|other| other.name() == field.name());
-        let declared: Vec<&Field> = fields
-            .iter()
-            .map(AsRef::as_ref)
-            .filter(|field| !is_extra(field))
-            .collect();
-        let decoded: Vec<&Field> = declared.iter().copied().chain(&extra).collect();
+        let (declared, decoded) = history_fields(fields, &extra);
 
         let input = self.inputs.len();
         self.inputs.push(Input {
@@ -251,6 +250,7 @@ impl Lowering<'_> {
             .collect();
         let records = Relation::new(Place::Streams(vec![input]), types).append_only_if(true);
 
+        // Restore the order of `fields`.
         let position_of = |field: &FieldRef| {
             let position = decoded
                 .iter()
@@ -271,6 +271,7 @@ impl Lowering<'_> {
         Ok(self.project(input, columns))
     }
 
+    /// Lowers `UNION ALL`. If all operands are streams, their inputs are combined without an operator.
     fn union(&mut self, union: &Union) -> PlanResult<Relation> {
         let types = types_of(&union.schema);
 
@@ -280,50 +281,30 @@ impl Lowering<'_> {
             operands.push(self.cast_columns(operand, &types));
         }
 
-        let mut streams = Vec::new();
-        for operand in &operands {
-            match &operand.place {
-                Place::Streams(inputs) => streams.extend(inputs),
-                Place::Node(_) => {
-                    let is_append_only = operands.iter().all(|operand| operand.is_append_only);
-                    return Ok(self
-                        .add_node(Operator::Union, operands, types)
-                        .append_only_if(is_append_only));
-                }
-            }
+        if let Some(inputs) = stream_inputs(&operands) {
+            return Ok(Relation::new(Place::Streams(inputs), types).append_only_if(true));
         }
-        Ok(Relation::new(Place::Streams(streams), types).append_only_if(true))
+
+        let is_append_only = operands.iter().all(|operand| operand.is_append_only);
+        Ok(self
+            .add_node(Operator::Union, operands, types)
+            .append_only_if(is_append_only))
     }
 
+    /// Lowers `unnest` to a step that needs no state. A row becomes several, so the result has no key.
     fn unnest(&mut self, unnest: &Unnest) -> PlanResult<Relation> {
-        let columns: Vec<usize> = unnest
-            .list_type_columns
-            .iter()
-            .map(|(column, _)| *column)
-            .collect();
-
-        let is_flat = unnest
-            .list_type_columns
-            .iter()
-            .all(|(_, list)| list.depth == 1);
-        let keeps_columns = unnest.dependency_indices.iter().copied().eq(0..unnest
-            .input
-            .schema()
-            .fields()
-            .len());
-        let keeps_empty_arrays =
-            unnest.options.null_handling == NullHandling::PreserveAndExpandEmpty;
-        if !is_flat
-            || !keeps_columns
-            || keeps_empty_arrays
-            || !unnest.struct_type_columns.is_empty()
-        {
+        if !is_simple_unnest(unnest) {
             return unsupported(
                 "this form of unnest",
                 "unnest one level of arrays in each subquery",
             );
         }
 
+        let columns: Vec<usize> = unnest
+            .list_type_columns
+            .iter()
+            .map(|(column, _)| *column)
+            .collect();
         let step = Step::Unnest {
             columns,
             keeps_null_arrays: unnest.options.null_handling == NullHandling::Preserve,
@@ -344,6 +325,44 @@ impl Lowering<'_> {
 
         self.add_step(input, step, all_types).with_key(None)
     }
+}
+
+/// Returns those of `fields` that the table declares, and the fields of the rows that its input decodes: the declared
+/// ones, followed by all `extra` ones, whether or not `fields` has them.
+fn history_fields<'a>(fields: &'a Fields, extra: &'a [Field]) -> (Vec<&'a Field>, Vec<&'a Field>) {
+    let is_extra = |field: &&Field| extra.iter().any(|other| other.name() == field.name());
+    let declared: Vec<&Field> = fields
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|field| !is_extra(field))
+        .collect();
+    let decoded = declared.iter().copied().chain(extra).collect();
+    (declared, decoded)
+}
+
+/// Returns the inputs of all `operands`, or `None` unless each of them is a stream.
+fn stream_inputs(operands: &[Relation]) -> Option<Vec<usize>> {
+    let mut all_inputs = Vec::new();
+    for operand in operands {
+        let Place::Streams(inputs) = &operand.place else {
+            return None;
+        };
+        all_inputs.extend(inputs);
+    }
+    Some(all_inputs)
+}
+
+/// Returns whether `unnest` expands only one level of arrays, keeps the columns in place, and drops empty arrays.
+fn is_simple_unnest(unnest: &Unnest) -> bool {
+    let input_width = unnest.input.schema().fields().len();
+    let is_flat = unnest
+        .list_type_columns
+        .iter()
+        .all(|(_, list)| list.depth == 1);
+    let keeps_columns = unnest.dependency_indices.iter().copied().eq(0..input_width);
+    let keeps_empty_arrays = unnest.options.null_handling == NullHandling::PreserveAndExpandEmpty;
+
+    is_flat && keeps_columns && !keeps_empty_arrays && unnest.struct_type_columns.is_empty()
 }
 
 /// Returns the positions of a table's key among the scanned `columns`, if they include all of it.

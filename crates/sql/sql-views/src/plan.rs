@@ -261,6 +261,7 @@ impl Plan {
         serde_json::to_string(self).expect("a plan should have no map with other keys than strings")
     }
 
+    /// Parses a stored plan. Reads the version first, so that a newer format is not reported as damage.
     pub(crate) fn from_json(json: &str) -> PlanResult<Plan> {
         #[derive(Deserialize)]
         struct Versioned {

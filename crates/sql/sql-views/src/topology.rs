@@ -37,6 +37,8 @@ pub fn changes_topic(application: &str) -> String {
     format!("{application}-{CHANGES_NAME}-repartition")
 }
 
+/// Adds the stages of `view` to a topology: one that reads each source topic and, if the view has state, one that
+/// computes its result.
 pub(crate) fn define(builder: &StreamsBuilder, view: &Arc<View>, result: &Arc<Source>) {
     let topics: BTreeSet<&str> = view
         .sources

@@ -23,6 +23,7 @@ pub(super) enum Addends {
 }
 
 impl Addends {
+    /// Wraps the values of `column`, which must have a type that can be summed.
     pub(super) fn of(column: &ArrayRef) -> Addends {
         match column.data_type() {
             DataType::Int64 => {
@@ -198,6 +199,7 @@ impl Accumulator {
         Some(())
     }
 
+    /// Appends the state, without its kind, which the plan determines.
     pub(super) fn encode(&self, bytes: &mut Vec<u8>) {
         match self {
             Accumulator::Count(count) => write_integer(*count, bytes),

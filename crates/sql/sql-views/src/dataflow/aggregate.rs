@@ -3,6 +3,7 @@
 mod call;
 
 use super::accumulators::Accumulator;
+use super::delta::EncodedRows;
 use super::state::{NodeId, Transition, reject_long_sort_keys};
 use super::{Delta, DeltaBuilder, Groups};
 use crate::dataflow::operator::{Context, Emit, Operator};
@@ -39,6 +40,7 @@ struct Group<'a> {
 }
 
 impl Aggregate {
+    /// Compiles an aggregation whose result has `types`: those of the keys, followed by one for each call.
     pub(super) fn new(
         id: NodeId,
         aggregate: &plan::Aggregate,
@@ -63,6 +65,7 @@ impl Aggregate {
         })
     }
 
+    /// Reads the state of the group `key`, and computes its current result. An unknown group is empty.
     fn load<'a>(&self, key: &'a [u8], context: &Context<'_>) -> RunResult<Group<'a>> {
         let store_key = self.id.key(GROUPS_TABLE, key);
         let stored = context
@@ -97,6 +100,29 @@ impl Aggregate {
         Some(row)
     }
 
+    /// Loads each group of `grouping`, and adds the weights of its rows to its row count.
+    fn load_changed_groups<'a>(
+        &self,
+        keys: &'a EncodedRows,
+        grouping: &Groups,
+        weights: &[i64],
+        context: &Context<'_>,
+    ) -> RunResult<Vec<Group<'a>>> {
+        let mut groups = Vec::with_capacity(grouping.len());
+        for (first_row, weight) in grouping.first_rows().iter().zip(grouping.sum(weights)) {
+            let mut group = self.load(keys.get(*first_row as usize), context)?;
+
+            // If no row is ever removed, only its presence matters, and a known group need not be written again.
+            group.row_count = if self.is_append_only {
+                1
+            } else {
+                Transition::new(group.row_count, weight)?.after
+            };
+            groups.push(group);
+        }
+        Ok(groups)
+    }
+
     /// Stores `group`, and adds the change of its row to `changes`.
     fn save(
         &self,
@@ -110,7 +136,7 @@ impl Aggregate {
             .any(|Encoded(key)| key == group.key);
         let exists = group.row_count > 0 || is_permanent;
 
-        let state = exists.then(|| group.encode());
+        let state = if exists { Some(group.encode()) } else { None };
         if state == group.stored {
             return Ok(());
         }
@@ -158,6 +184,7 @@ impl Operator for Aggregate {
         emit(changes.take()?, context)
     }
 
+    /// Updates the groups that `delta` touches, and emits the old and the new row of each whose result has changed.
     fn apply(
         &self,
         _: usize,
@@ -171,22 +198,7 @@ impl Operator for Aggregate {
 
         let keys = delta.keys(&self.keys)?;
         let grouping = Groups::of(&keys);
-
-        let mut groups = Vec::with_capacity(grouping.len());
-        for (first_row, weight) in grouping
-            .first_rows()
-            .iter()
-            .zip(grouping.sum(&delta.weights))
-        {
-            let mut group = self.load(keys.get(*first_row as usize), context)?;
-
-            // If no row is ever removed, only its presence matters, and a known group need not be written again.
-            group.row_count = match self.is_append_only {
-                true => 1,
-                false => Transition::new(group.row_count, weight)?.after,
-            };
-            groups.push(group);
-        }
+        let mut groups = self.load_changed_groups(&keys, &grouping, &delta.weights, context)?;
 
         let rows = GroupedRows {
             delta: &delta,

@@ -29,6 +29,7 @@ impl NumberDuplicates {
 }
 
 impl Operator for NumberDuplicates {
+    /// Emits each added or removed copy of a row as a row of its own, with the number of the copy as its last column.
     fn apply(
         &self,
         _: usize,
@@ -44,7 +45,9 @@ impl Operator for NumberDuplicates {
             let count = add_copies(context.store, &key, &[], *weight)?;
 
             // The copies of a row are numbered from 1, so only the highest numbers are added or removed.
-            for number in count.before.min(count.after) + 1..=count.before.max(count.after) {
+            let lowest = count.before.min(count.after) + 1;
+            let highest = count.before.max(count.after);
+            for number in lowest..=highest {
                 copies.rows.push(row as u32);
                 copies.numbers.push(number);
                 copies.weights.push(weight.signum());

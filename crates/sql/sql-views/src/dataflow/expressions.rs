@@ -58,6 +58,7 @@ impl<'a> InputSchema<'a> {
         Ok(*operands.pop()?)
     }
 
+    /// Builds the expression for `term` from the top of the stack `operands`, where its last operand is uppermost.
     fn apply_term(&self, term: &Term, operands: &mut Operands) -> PlanResult<Expr> {
         Ok(match term {
             Term::Column(position) => column(*position),
@@ -101,19 +102,7 @@ impl<'a> InputSchema<'a> {
                 has_value,
                 branches,
                 has_default,
-            } => {
-                let default = has_default.then(|| operands.pop()).transpose()?;
-
-                let mut pairs = Vec::new();
-                for _ in 0..*branches {
-                    let result = operands.pop()?;
-                    pairs.push((operands.pop()?, result));
-                }
-                pairs.reverse();
-
-                let value = has_value.then(|| operands.pop()).transpose()?;
-                Expr::Case(Case::new(value, pairs, default))
-            }
+            } => pop_case(operands, *has_value, *branches, *has_default)?,
             Term::Cast(ty) => Expr::Cast(Cast::new(operands.pop()?, ty.0.clone())),
             Term::TryCast(ty) => Expr::TryCast(TryCast::new(operands.pop()?, ty.0.clone())),
             Term::Call {
@@ -237,12 +226,7 @@ impl Expressions {
                     rejects.add(rows, range.start, error.into())?;
                     failed_rows.push(range.start);
                     // A row of NULLs keeps the results aligned with `rows`.
-                    parts.push(
-                        self.compiled
-                            .iter()
-                            .map(|(_, ty)| new_null_array(ty, 1))
-                            .collect(),
-                    );
+                    parts.push(self.null_row());
                 }
             }
         }
@@ -252,6 +236,13 @@ impl Expressions {
             columns: concat_rows(&parts)?,
             failed_rows,
         })
+    }
+
+    fn null_row(&self) -> Vec<ArrayRef> {
+        self.compiled
+            .iter()
+            .map(|(_, ty)| new_null_array(ty, 1))
+            .collect()
     }
 
     /// Evaluates a single condition. It is not true for a row for which it fails.
@@ -307,4 +298,33 @@ pub(super) fn conform(column: ArrayRef, ty: &DataType) -> Result<ArrayRef, Arrow
         ..CastOptions::default()
     };
     cast_with_options(&column, ty, &strict)
+}
+
+/// Builds a `CASE` from the top of `operands`, which holds its value, its branches and its default, in this order.
+fn pop_case(
+    operands: &mut Operands,
+    has_value: bool,
+    branches: usize,
+    has_default: bool,
+) -> PlanResult<Expr> {
+    let default = if has_default {
+        Some(operands.pop()?)
+    } else {
+        None
+    };
+
+    let mut pairs = Vec::new();
+    for _ in 0..branches {
+        let result = operands.pop()?;
+        let test = operands.pop()?;
+        pairs.push((test, result));
+    }
+    pairs.reverse();
+
+    let value = if has_value {
+        Some(operands.pop()?)
+    } else {
+        None
+    };
+    Ok(Expr::Case(Case::new(value, pairs, default)))
 }

@@ -12,7 +12,7 @@ use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{PlanResult, RunResult, ViewError};
 use crate::functions::Functions;
 use crate::plan::{self, JoinKind};
-use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, new_null_array};
+use datafusion::arrow::array::{ArrayRef, BooleanArray, new_null_array};
 use datafusion::arrow::datatypes::DataType;
 use sql_batch::widest_row_bytes;
 use std::ops::Bound;
@@ -80,6 +80,7 @@ struct PendingEntry {
 }
 
 impl Join {
+    /// Compiles a join. Its condition reads the columns of the left side, followed by those of the right.
     pub(super) fn new(
         id: NodeId,
         join: &plan::Join,
@@ -147,23 +148,10 @@ impl Join {
         let mut last_key: Option<Vec<u8>> = None;
 
         loop {
-            let mut pair_count = candidates.changed_rows.len();
-            let mut entry_bytes = candidates.entry_bytes;
-            let mut is_full = false;
-
             let from = last_key
                 .as_deref()
                 .map_or(Bound::Unbounded, Bound::Excluded);
-            let entries = stored.scan(context.store, from, |entry| {
-                pair_count += rows.len();
-                entry_bytes += entry.row.len();
-                is_full = pair_count >= EMIT_ROWS || entry_bytes >= CANDIDATE_BYTES_MAX;
-                !is_full
-            })?;
-
-            for entry in entries {
-                candidates.add(entry, rows);
-            }
+            let is_full = candidates.fill(stored, from, rows, context)?;
             if !is_full {
                 return Ok(());
             }
@@ -187,11 +175,7 @@ impl Join {
         }
 
         let other_side = change.side.other();
-        let mut stored = DeltaBuilder::new(&self.input(other_side).types)?;
-        for entry in &candidates.entries {
-            stored.push(&entry.row, entry.counts.copies)?;
-        }
-        let stored = stored.take()?;
+        let stored = self.decode_entries(other_side, &candidates.entries)?;
 
         let part_length = rows_to_emit(change.widest_row_bytes + widest_row_bytes(&stored.columns));
         let parts = candidates
@@ -207,14 +191,7 @@ impl Join {
                 None => BooleanArray::from(vec![true; pairs.len()]),
             };
 
-            for pair in
-                (0..pairs.len()).filter(|pair| is_match.is_valid(*pair) && is_match.value(*pair))
-            {
-                let changed_row = changed_rows[pair] as usize;
-                // Match counts are numbers of different rows, so they ignore how many copies a row has.
-                change.matches[changed_row] += 1;
-                match_changes[stored_rows[pair] as usize] += change.presence_changes[changed_row];
-            }
+            change.count_matches(changed_rows, stored_rows, &is_match, &mut match_changes);
 
             if self.emits_pairs() {
                 emit(pairs.filter(&is_match)?, context)?;
@@ -229,6 +206,15 @@ impl Join {
             )?;
         }
         Ok(())
+    }
+
+    /// Decodes stored rows of `side`. The weight of each row is its number of copies.
+    fn decode_entries(&self, side: Side, entries: &[Entry]) -> RunResult<Delta> {
+        let mut rows = DeltaBuilder::new(&self.input(side).types)?;
+        for entry in entries {
+            rows.push(&entry.row, entry.counts.copies)?;
+        }
+        Ok(rows.take()?)
     }
 
     /// Returns the change of the result that is due to `rows` of one side on their own.
@@ -289,33 +275,14 @@ impl Join {
 
             let key = keys.get(rows[0]);
             let own_rows = self.rows_of(side, key);
-            let mut probing = Vec::with_capacity(rows.len());
-
-            for &row in rows {
-                let entry_key = own_rows.key(&[], encoded.get(row));
-                let counts = counts_of(context.store, &entry_key)?;
-                let transition = Transition::new(counts.copies, change.delta.weights[row])?;
-                change.presence_changes[row] = transition.presence_change();
-
-                // Without pairs, another copy of a row changes nothing on the other side.
-                if self.emits_pairs() || transition.presence_change() != 0 {
-                    probing.push(row);
-                } else {
-                    change.matches[row] = counts.matches;
-                }
-
-                pending.push(PendingEntry {
-                    row,
-                    key: entry_key,
-                    copies: transition.after,
-                });
-            }
-
+            let probing =
+                self.prepare_rows(change, rows, &own_rows, encoded, &mut pending, context)?;
             if !probing.is_empty() {
+                let other_rows = self.rows_of(side.other(), key);
                 self.probe(
                     change,
                     &probing,
-                    &self.rows_of(side.other(), key),
+                    &other_rows,
                     &mut candidates,
                     context,
                     emit,
@@ -338,9 +305,47 @@ impl Join {
         }
         Ok(())
     }
+
+    /// Adds the new number of copies of each of `rows`, which belong in `own_rows`, to `pending`. Returns the rows that
+    /// must be paired with the other side.
+    fn prepare_rows(
+        &self,
+        change: &mut Change,
+        rows: &[usize],
+        own_rows: &Multiset,
+        encoded: &EncodedRows,
+        pending: &mut Vec<PendingEntry>,
+        context: &Context<'_>,
+    ) -> RunResult<Vec<usize>> {
+        let mut probing = Vec::with_capacity(rows.len());
+
+        for &row in rows {
+            let entry_key = own_rows.key(&[], encoded.get(row));
+            let counts = counts_of(context.store, &entry_key)?;
+            let transition = Transition::new(counts.copies, change.delta.weights[row])?;
+            change.presence_changes[row] = transition.presence_change();
+
+            // Without pairs, another copy of a row changes nothing on the other side.
+            if self.emits_pairs() || transition.presence_change() != 0 {
+                probing.push(row);
+            } else {
+                change.matches[row] = counts.matches;
+            }
+
+            pending.push(PendingEntry {
+                row,
+                key: entry_key,
+                copies: transition.after,
+            });
+        }
+
+        Ok(probing)
+    }
 }
 
 impl Operator for Join {
+    /// Joins a change of one side with the stored rows of the other. Also emits the changed rows on their own, if this
+    /// kind of join has such results.
     fn apply(
         &self,
         port: usize,
@@ -385,6 +390,32 @@ struct Single {
 }
 
 impl Candidates {
+    /// Adds the `stored` rows from `from` on, each paired with all changed `rows`. Returns true if it stopped because
+    /// the candidates are full, and false if the stored rows ended.
+    fn fill(
+        &mut self,
+        stored: &Multiset,
+        from: Bound<&[u8]>,
+        rows: &[usize],
+        context: &Context<'_>,
+    ) -> RunResult<bool> {
+        let mut pair_count = self.changed_rows.len();
+        let mut entry_bytes = self.entry_bytes;
+        let mut is_full = false;
+
+        let entries = stored.scan(context.store, from, |entry| {
+            pair_count += rows.len();
+            entry_bytes += entry.row.len();
+            is_full = pair_count >= EMIT_ROWS || entry_bytes >= CANDIDATE_BYTES_MAX;
+            !is_full
+        })?;
+
+        for entry in entries {
+            self.add(entry, rows);
+        }
+        Ok(is_full)
+    }
+
     fn add(&mut self, entry: Entry, changed_rows: &[usize]) {
         self.changed_rows
             .extend(changed_rows.iter().map(|row| *row as u32));
@@ -400,6 +431,29 @@ fn left_then_right(side: Side, own: Vec<ArrayRef>, other: Vec<ArrayRef>) -> Vec<
     match side {
         Side::Left => [own, other].concat(),
         Side::Right => [other, own].concat(),
+    }
+}
+
+impl Change {
+    /// Counts the pairs of `changed_rows` and `stored_rows` for which `is_match` is true. Adds the effect on each
+    /// stored row to `match_changes`.
+    fn count_matches(
+        &mut self,
+        changed_rows: &[u32],
+        stored_rows: &[u32],
+        is_match: &BooleanArray,
+        match_changes: &mut [i64],
+    ) {
+        for (pair, outcome) in is_match.iter().enumerate() {
+            if outcome != Some(true) {
+                continue;
+            }
+
+            let changed_row = changed_rows[pair] as usize;
+            // Match counts are numbers of different rows, so they ignore how many copies a row has.
+            self.matches[changed_row] += 1;
+            match_changes[stored_rows[pair] as usize] += self.presence_changes[changed_row];
+        }
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct Reject {
 }
 
 impl Rejects {
+    /// Records that the row at position `row` of `delta` failed with `error`. The row's weight is added up, so a row
+    /// that is added and then removed cancels.
     pub(crate) fn add(&mut self, delta: &Delta, row: usize, error: BatchError) -> RunResult<()> {
         let options = FormatOptions::default();
 

@@ -31,6 +31,7 @@ enum Kind {
 }
 
 impl CompiledStep {
+    /// Compiles `step` for rows of `input_types`, and derives the types of its result.
     pub(super) fn new(
         step: &Step,
         input_types: &[DataType],
@@ -86,18 +87,19 @@ impl CompiledStep {
         let result_rows_max = rows_to_emit(widest_row_bytes(&rows.columns));
 
         let mut result_rows = 0;
-        let first_excess_row = (0..rows.len()).find(|row| {
-            let is_excess = result_rows >= result_rows_max;
+        for row in 0..rows.len() {
+            if result_rows >= result_rows_max {
+                return Some(rows.split_off(row));
+            }
             result_rows += match &self.kind {
                 Kind::Repeat(constants) => constants.len(),
-                _ => longest_array(&arrays, *row),
+                _ => longest_array(&arrays, row),
             };
-            is_excess
-        });
-
-        first_excess_row.map(|row| rows.split_off(row))
+        }
+        None
     }
 
+    /// Applies the step to `rows`. The rows for which it fails are added to `rejects`.
     pub(super) fn run(&self, rows: Delta, rejects: &mut Rejects) -> RunResult<Delta> {
         match &self.kind {
             Kind::Filter(condition) => {
@@ -195,7 +197,8 @@ fn longest_array(columns: &[&ListArray], row: usize) -> usize {
         .unwrap_or(0)
 }
 
-/// A `NULL` array counts as `rows_for_null` elements that are `NULL`.
+/// Returns a row for each element of the arrays in `columns`, padding shorter arrays with `NULL`. A `NULL` array counts
+/// as `rows_for_null` elements that are `NULL`.
 fn unnest(rows: &Delta, columns: &[usize], rows_for_null: usize) -> RunResult<Delta> {
     let all_arrays = arrays_at(rows, columns);
 
@@ -209,12 +212,7 @@ fn unnest(rows: &Delta, columns: &[usize], rows_for_null: usize) -> RunResult<De
         row_positions.extend(std::iter::repeat_n(row as u32, length));
 
         for (arrays, positions) in all_arrays.iter().zip(&mut element_positions) {
-            let start = arrays.value_offsets()[row] as usize;
-            let own_length = array_length(arrays, row);
-            positions.extend(
-                (0..length)
-                    .map(|element| (element < own_length).then_some((start + element) as u32)),
-            );
+            append_element_positions(arrays, row, length, positions);
         }
     }
 
@@ -229,4 +227,17 @@ fn unnest(rows: &Delta, columns: &[usize], rows_for_null: usize) -> RunResult<De
         result.columns[*column] = take(arrays.values(), &UInt32Array::from(positions), None)?;
     }
     Ok(result)
+}
+
+/// Appends `length` positions in the values of `arrays`: those of the elements of `row`, and then `None`.
+fn append_element_positions(
+    arrays: &ListArray,
+    row: usize,
+    length: usize,
+    positions: &mut Vec<Option<u32>>,
+) {
+    let start = arrays.value_offsets()[row] as usize;
+    let own_length = array_length(arrays, row);
+    positions.extend((start..start + own_length).map(|position| Some(position as u32)));
+    positions.extend(std::iter::repeat_n(None, length - own_length));
 }

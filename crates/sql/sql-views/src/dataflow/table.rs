@@ -82,11 +82,25 @@ impl Table {
 
             // The key may have been written again since. Its expiry is then later, or 0 if it has a row.
             let stored = store.get(&key).unwrap_or_default().into_owned();
-            if (1..now_ms).contains(&KeyState::decode(&stored)?.expires_at_ms) {
+            let expires_at_ms = KeyState::decode(&stored)?.expires_at_ms;
+            if expires_at_ms > 0 && expires_at_ms < now_ms {
                 store.put(&key, None);
             }
         }
         Ok(())
+    }
+
+    /// Stores the state of `key`, and schedules its expiry if no partition has a row for it.
+    fn save(&self, key: &[u8], state: &mut KeyState<'_>, context: &mut Context<'_>) {
+        // A deleted key is kept for a while, so that an older record from another partition cannot revive it.
+        state.expires_at_ms = 0;
+        if state.versions.iter().all(|version| version.row.is_none()) {
+            state.expires_at_ms = context.now_ms + TOMBSTONE_RETENTION_MS;
+            context
+                .store
+                .put(&self.expiry_key(state.expires_at_ms, key), Some(key));
+        }
+        context.store.put(key, Some(&state.encode()));
     }
 
     fn expiry_key(&self, expires_at_ms: i64, key: &[u8]) -> Vec<u8> {
@@ -99,6 +113,7 @@ impl Table {
 }
 
 impl Operator for Table {
+    /// Applies a table's records, which have the extra columns, and emits the change of each key's current row.
     fn apply(
         &self,
         _: usize,
@@ -128,16 +143,7 @@ impl Operator for Table {
                     row: (!tombstones.value(record)).then(|| rows.get(record)),
                 });
             }
-
-            // A deleted key is kept for a while, so that an older record from another partition cannot revive it.
-            state.expires_at_ms = 0;
-            if state.versions.iter().all(|version| version.row.is_none()) {
-                state.expires_at_ms = context.now_ms + TOMBSTONE_RETENTION_MS;
-                context
-                    .store
-                    .put(&self.expiry_key(state.expires_at_ms, &key), Some(&key));
-            }
-            context.store.put(&key, Some(&state.encode()));
+            self.save(&key, &mut state, context);
 
             let new_row = state.current_row();
             if new_row == old_row {

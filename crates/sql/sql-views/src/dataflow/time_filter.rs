@@ -141,18 +141,21 @@ impl TimeFilter {
             return Ok(target);
         };
 
-        // A rising boundary takes rows from above it to below it.
-        let weight_of_rising = if self.keeps_rows_above() { -1 } else { 1 };
-        let new;
-        let crossed_rows = if target >= old {
-            new = end_of_first_rows(&old..&target, bytes_max, context.store);
-            self.emit_rows(&old..&new, weight_of_rising, context, emit)?
-        } else if self.plan.is_monotonic {
+        if target < old && self.plan.is_monotonic {
             // The clock of this node is behind, or has been set back. The rows below the boundary are gone.
             return Ok(old);
+        }
+
+        // A rising boundary takes rows from above it to below it.
+        let weight_of_rising = if self.keeps_rows_above() { -1 } else { 1 };
+        let (new, crossed_rows) = if target >= old {
+            let new = end_of_first_rows(&old..&target, bytes_max, context.store);
+            let crossed_rows = self.emit_rows(&old..&new, weight_of_rising, context, emit)?;
+            (new, crossed_rows)
         } else {
-            new = start_of_last_rows(&target..&old, bytes_max, context.store);
-            self.emit_rows(&new..&old, -weight_of_rising, context, emit)?
+            let new = start_of_last_rows(&target..&old, bytes_max, context.store);
+            let crossed_rows = self.emit_rows(&new..&old, -weight_of_rising, context, emit)?;
+            (new, crossed_rows)
         };
 
         if crossed_rows > 0 {
@@ -246,6 +249,7 @@ impl Operator for TimeFilter {
             .map(drop)
     }
 
+    /// Stores the rows of `delta` that can cross the boundary later, and emits those that are in the result now.
     fn apply(
         &self,
         _: usize,

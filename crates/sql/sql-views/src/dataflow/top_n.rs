@@ -63,20 +63,7 @@ impl TopN {
         added: Vec<ChangedRow<'_>>,
         store: &mut dyn Store,
     ) -> RunResult<Vec<Entry>> {
-        let mut candidates: BTreeMap<&[u8], Candidate<'_>> = BTreeMap::new();
-        for entry in old {
-            let candidate = Candidate {
-                row: &entry.row,
-                stored_copies: entry.counts.copies,
-                added_copies: 0,
-            };
-            candidates.insert(&entry.key, candidate);
-        }
-        for change in &added {
-            let candidate = candidates.entry(&change.key).or_default();
-            candidate.row = change.row;
-            candidate.added_copies = change.weight;
-        }
+        let candidates = merge_candidates(old, &added);
 
         let mut best = Vec::new();
         let mut size = ExpandedSize::default();
@@ -140,6 +127,7 @@ impl TopN {
 }
 
 impl Operator for TopN {
+    /// Applies `delta` to each partition that it touches, and emits the differences between the old and the new slice.
     fn apply(
         &self,
         _: usize,
@@ -180,4 +168,27 @@ impl Operator for TopN {
 
         emit(changes.take()?, context)
     }
+}
+
+/// Combines the stored and the added copies of each row, in the order of the rows' keys.
+fn merge_candidates<'a>(
+    old: &'a [Entry],
+    added: &'a [ChangedRow<'a>],
+) -> BTreeMap<&'a [u8], Candidate<'a>> {
+    let mut candidates: BTreeMap<&[u8], Candidate<'_>> = BTreeMap::new();
+    for entry in old {
+        let candidate = Candidate {
+            row: &entry.row,
+            stored_copies: entry.counts.copies,
+            added_copies: 0,
+        };
+        candidates.insert(&entry.key, candidate);
+    }
+
+    for change in added {
+        let candidate = candidates.entry(&change.key).or_default();
+        candidate.row = change.row;
+        candidate.added_copies = change.weight;
+    }
+    candidates
 }

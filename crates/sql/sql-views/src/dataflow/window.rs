@@ -15,9 +15,10 @@ use crate::dataflow::operator::{Context, Emit, Operator};
 use crate::error::{PlanResult, RunResult};
 use crate::functions::Functions;
 use crate::plan::{self, SortKey};
-use call::{Call, Reach};
-use datafusion::arrow::array::{ArrayRef, BooleanArray};
+use call::Call;
+use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
+use sql_batch::BatchError;
 use std::ops::{Bound, Range};
 
 const ROWS_TABLE: u16 = 0;
@@ -42,7 +43,11 @@ struct Versions<'a> {
     ranges: Vec<Range<usize>>,
 }
 
+/// The position of a row that has no result, and the reason.
+type Failure = (usize, BatchError);
+
 impl Window {
+    /// Compiles the calls of `window`. `types` has the `input_types`, followed by the result type of each call.
     pub(super) fn new(
         id: NodeId,
         window: &plan::Window,
@@ -57,13 +62,7 @@ impl Window {
             .map(|call| Call::new(call, &window.order, &input));
         let calls: Vec<Call> = calls.collect::<PlanResult<_>>()?;
 
-        // A change affects the rows whose frames reach it, and those need the frames of all calls.
-        let reaches: Option<Vec<Reach>> = calls.iter().map(Call::reach).collect();
-        let rows_before_change = reaches.map(|reaches| {
-            let before = reaches.iter().map(|reach| reach.before).max();
-            let after = reaches.iter().map(|reach| reach.after).max();
-            before.unwrap_or(0) + after.unwrap_or(0)
-        });
+        let rows_before_change = rows_before_change(&calls);
 
         // The rows are stored last row first, so that a scan can stop shortly before the changed rows.
         let reverse = |key: &SortKey| SortKey {
@@ -131,22 +130,18 @@ impl Window {
         let mut is_kept = vec![true; rows.len()];
 
         for range in ranges {
-            let partition = batch.slice(range.start, range.len());
+            let version = batch.slice(range.start, range.len());
+            let (columns, failures) = self.evaluate_calls(&version)?;
+            results.push(columns);
 
-            let mut columns = Vec::new();
-            for (call, ty) in self.calls.iter().zip(&self.result_types) {
-                let evaluated = call.evaluate(&partition, ty)?;
-                columns.push(evaluated.values);
-
-                for (position, error) in evaluated.failures {
-                    let row = range.start + position;
-                    if is_kept[row] {
-                        context.rejects.add(&rows, row, error)?;
-                        is_kept[row] = false;
-                    }
+            // A row is rejected only once, with the error of its first call that fails.
+            for (position, error) in failures {
+                let row = range.start + position;
+                if is_kept[row] {
+                    context.rejects.add(&rows, row, error)?;
+                    is_kept[row] = false;
                 }
             }
-            results.push(columns);
         }
 
         let results: Vec<&[ArrayRef]> = results.iter().map(Vec::as_slice).collect();
@@ -156,9 +151,23 @@ impl Window {
         let (changes, _) = rows.filter(&BooleanArray::from(is_kept))?.consolidate()?;
         emit(changes, context)
     }
+
+    /// Returns the results of each call for the rows of one version of a partition, and the failures of all calls.
+    fn evaluate_calls(&self, rows: &RecordBatch) -> RunResult<(Vec<ArrayRef>, Vec<Failure>)> {
+        let mut columns = Vec::new();
+        let mut failures = Vec::new();
+
+        for (call, ty) in self.calls.iter().zip(&self.result_types) {
+            let evaluated = call.evaluate(rows, ty)?;
+            columns.push(evaluated.values);
+            failures.extend(evaluated.failures);
+        }
+        Ok((columns, failures))
+    }
 }
 
 impl Operator for Window {
+    /// Applies `delta`, and emits the results that differ between the old and the new version of each partition.
     fn apply(
         &self,
         _: usize,
@@ -183,18 +192,14 @@ impl Operator for Window {
                 .collect();
             // The stored order is reversed, so the highest key is the earliest row.
             let earliest_change = keys.iter().max().expect("a group should have a row");
+            let read_rows = |store: &dyn Store| self.read_rows(&partition, earliest_change, store);
 
-            versions.add(
-                &self.read_rows(&partition, earliest_change, context.store)?,
-                -1,
-            )?;
+            versions.add(&read_rows(context.store)?, -1)?;
+
             for (row, key) in members.iter().zip(&keys) {
                 add_copies(context.store, key, rows.get(*row), delta.weights[*row])?;
             }
-            versions.add(
-                &self.read_rows(&partition, earliest_change, context.store)?,
-                1,
-            )?;
+            versions.add(&read_rows(context.store)?, 1)?;
 
             if versions.rows.len() >= EMIT_ROWS {
                 self.emit_versions(&mut versions, context, emit)?;
@@ -221,4 +226,18 @@ impl Versions<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the number of rows before a change that `calls` need, or `None` if they need all of them.
+fn rows_before_change(calls: &[Call]) -> Option<usize> {
+    let mut before = 0;
+    let mut after = 0;
+    for call in calls {
+        let reach = call.reach()?;
+        before = reach.before.max(before);
+        after = reach.after.max(after);
+    }
+
+    // A change affects the rows whose frames reach it, and those need the frames of all calls.
+    Some(before + after)
 }

@@ -15,6 +15,7 @@ use sql_batch::rows::{write_integer, write_null};
 const GROUPING_COLUMNS_MAX: usize = 10;
 
 impl Lowering<'_> {
+    /// Lowers `GROUP BY` to a projection of the keys and the arguments, followed by an aggregation.
     pub(super) fn aggregate(
         &mut self,
         aggregate: &logical_expr::Aggregate,
@@ -43,9 +44,14 @@ impl Lowering<'_> {
         }
 
         let mut rows = self.project(input, columns.0);
+        // Without GROUP BY, the result has one row even if the input has none.
+        let permanent_groups = if keys.is_empty() {
+            vec![Encoded::default()]
+        } else {
+            Vec::new()
+        };
         let mut operator = Aggregate {
-            // Without GROUP BY, the result has one row even if the input has none.
-            permanent_groups: Vec::from_iter(keys.is_empty().then(Encoded::default)),
+            permanent_groups,
             keys,
             calls,
             is_append_only: rows.is_append_only,
@@ -81,22 +87,17 @@ impl Lowering<'_> {
         let mut rows = Vec::new();
         for (index, set) in sets.iter().enumerate() {
             let id = grouping_id(set, &sets[..index]);
-
-            let mut row = Vec::new();
-            set.iter()
-                .for_each(|has_key| write_integer(i64::from(*has_key), &mut row));
-            write_integer(id, &mut row);
-            rows.push(Encoded(row));
+            rows.push(encode_set(set, id));
 
             // The empty grouping set has a row even if the input has none.
             if !set.contains(&true) {
-                let mut group = Vec::new();
-                set.iter().for_each(|_| write_null(&mut group));
-                write_integer(id, &mut group);
-                aggregate.permanent_groups.push(Encoded(group));
+                aggregate
+                    .permanent_groups
+                    .push(empty_set_key(set.len(), id));
             }
         }
 
+        // Each copy gets one flag for each key, which says whether its set has the key, and then the ID.
         let flags_start = input.width();
         let mut types = vec![DataType::Boolean; key_count];
         types.push(id_type.clone());
@@ -112,6 +113,7 @@ impl Lowering<'_> {
         self.project(copies, columns.0)
     }
 
+    /// Lowers one aggregate call, and adds the values that it reads to `columns`.
     fn aggregate_call(
         &self,
         call: &AggregateFunction,
@@ -137,22 +139,7 @@ impl Lowering<'_> {
             Ok(own_columns.add(scalar, expr.get_type(&scope.schema)?))
         };
 
-        let method = match incremental_method(call, scope)? {
-            Some(Method::Count) => {
-                for argument in &params.args {
-                    // A count reads its arguments only to skip NULLs, so `count(1)` needs no column.
-                    if !matches!(argument, Expr::Literal(value, _) if !value.is_null()) {
-                        add(argument)?;
-                    }
-                }
-                Method::Count
-            }
-            Some(method) => {
-                add(&params.args[0])?;
-                method
-            }
-            None => self.ordered_method(call, scope, &mut add)?,
-        };
+        let method = self.choose_method(call, scope, &mut add)?;
 
         Ok(AggregateCall {
             method,
@@ -164,6 +151,30 @@ impl Lowering<'_> {
             filter: filter.map(|filter| columns.add(filter, DataType::Boolean)),
             is_distinct: params.distinct,
         })
+    }
+
+    /// Returns the method that computes `call`. `add` returns the call's column for a value that the method reads.
+    fn choose_method(
+        &self,
+        call: &AggregateFunction,
+        scope: &Scope,
+        add: &mut dyn FnMut(&Expr) -> PlanResult<usize>,
+    ) -> PlanResult<Method> {
+        let Some(method) = incremental_method(call, scope)? else {
+            return self.ordered_method(call, scope, add);
+        };
+        if !matches!(method, Method::Count) {
+            add(&call.params.args[0])?;
+            return Ok(method);
+        }
+
+        for argument in &call.params.args {
+            // A count reads its arguments only to skip NULLs, so `count(1)` needs no column.
+            if !matches!(argument, Expr::Literal(value, _) if !value.is_null()) {
+                add(argument)?;
+            }
+        }
+        Ok(method)
     }
 
     /// Returns the method of a call that may depend on its `ORDER BY`. `add` returns the call's column for a value.
@@ -272,22 +283,46 @@ fn grouping_sets(grouping: &GroupingSet, keys: &[&Expr]) -> PlanResult<Vec<Vec<b
             .map(|length| items[..length].iter().collect())
             .collect(),
         GroupingSet::Cube(items) if items.len() > GROUPING_COLUMNS_MAX => return too_many(),
-        GroupingSet::Cube(items) => {
-            let subset = |bits: usize| {
-                (0..items.len())
-                    .filter(move |at| bits >> at & 1 == 1)
-                    .map(|at| &items[at])
-            };
-            (0..1 << items.len())
-                .map(|bits| subset(bits).collect())
-                .collect()
-        }
+        GroupingSet::Cube(items) => subsets(items),
     };
 
     Ok(sets
         .iter()
         .map(|set| keys.iter().map(|key| set.contains(key)).collect())
         .collect())
+}
+
+/// Returns all subsets of `items`. Bit `n` of a subset's position says whether it has item `n`.
+fn subsets(items: &[Expr]) -> Vec<Vec<&Expr>> {
+    let mut subsets = vec![Vec::new()];
+    for item in items {
+        for index in 0..subsets.len() {
+            let mut with_item = subsets[index].clone();
+            with_item.push(item);
+            subsets.push(with_item);
+        }
+    }
+    subsets
+}
+
+/// Encodes a row that says whether `set` has each key, followed by the set's `id`.
+fn encode_set(set: &[bool], id: i64) -> Encoded {
+    let mut row = Vec::new();
+    for has_key in set {
+        write_integer(i64::from(*has_key), &mut row);
+    }
+    write_integer(id, &mut row);
+    Encoded(row)
+}
+
+/// Encodes the key of the only group of an empty grouping set: `NULL` for each key, followed by the set's `id`.
+fn empty_set_key(key_count: usize, id: i64) -> Encoded {
+    let mut key = Vec::new();
+    for _ in 0..key_count {
+        write_null(&mut key);
+    }
+    write_integer(id, &mut key);
+    Encoded(key)
 }
 
 /// Returns DataFusion's ID of a grouping set: a bit for each key that it lacks, below the number of `earlier` sets that

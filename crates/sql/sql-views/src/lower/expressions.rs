@@ -136,6 +136,7 @@ impl Lowering<'_> {
         Ok(order)
     }
 
+    /// Appends the terms of `expr` in postfix order. Fails if it has more than `levels` levels.
     fn append_terms(
         &self,
         expr: &Expr,

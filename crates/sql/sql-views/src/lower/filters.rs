@@ -94,6 +94,7 @@ impl Lowering<'_> {
         Ok(self.add_join(input, values, Join::without_keys(JoinKind::Semi, condition)))
     }
 
+    /// Keeps the rows of `input` that satisfy `condition`, a comparison with a time that is derived from `now()`.
     fn time_filter(
         &mut self,
         input: Relation,
@@ -156,6 +157,8 @@ impl<'a> TimeComparison<'a> {
         }
     }
 
+    /// Describes `value operator threshold`. Returns `None` if `value` reads the clock, if `threshold` reads a column,
+    /// or if `operator` is not a supported comparison.
     fn new(
         value: &'a Expr,
         operator: logical_expr::Operator,

@@ -37,6 +37,7 @@ struct KeyedSide {
 }
 
 impl Lowering<'_> {
+    /// Lowers a join. A right join of any kind becomes the left join of that kind, with its sides swapped.
     pub(super) fn join(&mut self, join: &logical_expr::Join) -> PlanResult<Relation> {
         let left = Side {
             plan: &join.left,
@@ -79,6 +80,7 @@ impl Lowering<'_> {
         }
     }
 
+    /// Lowers an inner join. Its `conditions` may become filters above it.
     fn inner_join(
         &mut self,
         join: &logical_expr::Join,
@@ -211,11 +213,10 @@ impl Lowering<'_> {
         let mut left_rows = self.keyed_side(left)?;
         left_rows.rows =
             self.attach_subqueries(left_rows.rows, conditions.iter().copied(), &mut scope)?;
-        let positions_after =
-            |right_start: usize| (0..left.width()).chain(right_start..right_start + right.width());
 
+        // A mark join appends its mark to the left columns, where its condition sees the first right column.
         let equal_mark = left_rows.rows.width();
-        scope.positions = positions_after(equal_mark).collect();
+        scope.positions = pair_positions(left, right, equal_mark);
         let candidates = self.keyed_side(right)?;
         let equal = Join {
             kind,
@@ -227,7 +228,7 @@ impl Lowering<'_> {
         left_rows.rows = self.add_join(left_rows.rows, candidates.rows, equal);
 
         let unknown_mark = left_rows.rows.width();
-        scope.positions = positions_after(unknown_mark).collect();
+        scope.positions = pair_positions(left, right, unknown_mark);
         let condition = self.conjunction(conditions, &scope)?;
         let candidates = self.keyed_side(right)?;
         let marked = self.join_on_unknown(kind, left_rows, candidates, value_count, condition);
@@ -235,13 +236,7 @@ impl Lowering<'_> {
         let mut columns = Columns::of(&marked).0;
         columns.truncate(left.width());
         if kind == JoinKind::Mark {
-            // `true OR NULL` is true, and `false OR NULL` is `NULL`.
-            let null = Scalar::literal(Literal::new(&ScalarValue::Boolean(None))?);
-            let null_if_unknown = Scalar::column(unknown_mark).binary(And, null);
-            columns.push((
-                Scalar::column(equal_mark).binary(Or, null_if_unknown),
-                DataType::Boolean,
-            ));
+            columns.push((in_result(equal_mark, unknown_mark)?, DataType::Boolean));
         }
         Ok(self.project(marked, columns))
     }
@@ -257,29 +252,11 @@ impl Lowering<'_> {
     ) -> Relation {
         let (left_values, left_keys) = left.keys.split_at(value_count);
         let (right_values, right_keys) = right.keys.split_at(value_count);
-        let right_start = left.rows.width();
-
-        // All that matters of a single value is whether it is `NULL`, so each key has at most two right rows.
-        if let ([left_value], [right_value], None) = (left_values, right_values, &condition) {
-            let mut columns = vec![(
-                Scalar::column(*right_value).unary(Unary::IsNull),
-                DataType::Boolean,
-            )];
-            for key in right_keys {
-                columns.push((Scalar::column(*key), right.rows.types[*key].clone()));
-            }
-            let right_rows = self.project(right.rows, columns);
-
-            let is_unknown = Scalar::column(*left_value)
-                .unary(Unary::IsNull)
-                .binary(Or, Scalar::column(right_start));
-            let join = Join {
-                left_keys: left_keys.to_vec(),
-                right_keys: (1..=right_keys.len()).collect(),
-                ..Join::without_keys(kind, Some(is_unknown))
-            };
-            return self.add_join(left.rows, right_rows, join);
+        if let ([_], None) = (left_values, &condition) {
+            return self.join_on_null(kind, left, right);
         }
+
+        let right_start = left.rows.width();
 
         let equalities = left_values.iter().zip(right_values).map(|(left, right)| {
             Scalar::column(*left).binary(Eq, Scalar::column(right_start + right))
@@ -297,6 +274,29 @@ impl Lowering<'_> {
             ..Join::without_keys(kind, Some(condition))
         };
         self.add_join(left.rows, right.rows, join)
+    }
+
+    /// Implements [`Lowering::join_on_unknown`] for one value, which is the first key of each side, and no condition.
+    fn join_on_null(&mut self, kind: JoinKind, left: KeyedSide, right: KeyedSide) -> Relation {
+        let left_value = Scalar::column(left.keys[0]);
+        let right_value = Scalar::column(right.keys[0]);
+        let right_keys = &right.keys[1..];
+
+        // All that matters of a single value is whether it is `NULL`, so each key has at most two right rows.
+        let mut columns = vec![(right_value.unary(Unary::IsNull), DataType::Boolean)];
+        for key in right_keys {
+            columns.push((Scalar::column(*key), right.rows.types[*key].clone()));
+        }
+        let right_rows = self.project(right.rows, columns);
+
+        let right_is_null = Scalar::column(left.rows.width());
+        let is_unknown = left_value.unary(Unary::IsNull).binary(Or, right_is_null);
+        let join = Join {
+            left_keys: left.keys[1..].to_vec(),
+            right_keys: (1..=right_keys.len()).collect(),
+            ..Join::without_keys(kind, Some(is_unknown))
+        };
+        self.add_join(left.rows, right_rows, join)
     }
 
     pub(super) fn add_join(&mut self, left: Relation, right: Relation, join: Join) -> Relation {
@@ -325,21 +325,34 @@ impl Side<'_> {
     }
 }
 
+/// Returns the positions of the columns of both sides in a pair of rows whose right row starts at `right_start`.
+fn pair_positions(left: &Side<'_>, right: &Side<'_>, right_start: usize) -> Vec<usize> {
+    (0..left.width())
+        .chain(right_start..right_start + right.width())
+        .collect()
+}
+
+/// Returns the value of `IN`, given the columns that say whether a row has an equal partner and an unknown one.
+fn in_result(equal_mark: usize, unknown_mark: usize) -> PlanResult<Scalar> {
+    // `true OR NULL` is true, and `false OR NULL` is `NULL`.
+    let null = Scalar::literal(Literal::new(&ScalarValue::Boolean(None))?);
+    let null_if_unknown = Scalar::column(unknown_mark).binary(And, null);
+    Ok(Scalar::column(equal_mark).binary(Or, null_if_unknown))
+}
+
+/// Returns whether `join_keys` include the key of `side`, so that a row of the other side has at most one partner.
+fn is_joined_on_key(side: &Relation, join_keys: &[usize]) -> bool {
+    side.key
+        .as_ref()
+        .is_some_and(|key| key.iter().all(|column| join_keys.contains(column)))
+}
+
+/// Returns the columns that identify a row of the result of `join`, if any are known to.
 fn key_of_join(join: &Join, left: &Relation, right: &Relation) -> Option<Vec<usize>> {
-    let is_joined_on_key = |side: &Relation, join_keys: &[usize]| {
-        side.key
-            .as_ref()
-            .is_some_and(|key| key.iter().all(|column| join_keys.contains(column)))
-    };
-    let right_key = || {
-        Some(
-            right
-                .key
-                .as_ref()?
-                .iter()
-                .map(|column| left.width() + column)
-                .collect::<Vec<_>>(),
-        )
+    // In the result, the columns of the right side follow those of the left.
+    let right_key = || -> Option<Vec<usize>> {
+        let key = right.key.as_ref()?;
+        Some(key.iter().map(|column| left.width() + column).collect())
     };
 
     match join.kind {

@@ -189,6 +189,7 @@ impl Lowering<'_> {
         }
     }
 
+    /// Lowers window functions. The result has the columns of the input, followed by one for each call.
     pub(super) fn window(&mut self, window: &logical_expr::Window) -> PlanResult<Relation> {
         let mut scope = Scope::of(window.input.schema());
         let input = self.lower(&window.input)?;
@@ -234,6 +235,7 @@ impl Lowering<'_> {
         ))
     }
 
+    /// Lowers one call of a window function, and adds the values that it reads to `columns`.
     fn window_call(
         &self,
         call: &WindowFunction,
@@ -246,10 +248,11 @@ impl Lowering<'_> {
         let mut arguments = Vec::new();
         for argument in &params.args {
             let scalar = self.scalar(argument, scope)?;
-            arguments.push(match scalar.is_literal() {
-                true => scalar,
-                false => Scalar::column(self.add_column(argument, scope, columns)?),
-            });
+            if scalar.is_literal() {
+                arguments.push(scalar);
+            } else {
+                arguments.push(Scalar::column(self.add_column(argument, scope, columns)?));
+            }
         }
 
         let filter = params

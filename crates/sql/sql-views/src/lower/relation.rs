@@ -132,6 +132,7 @@ impl Lowering<'_> {
         self.add_step(input, Step::Filter(condition), types)
     }
 
+    /// Computes `columns` from `input`. The result keeps the key if they include all of its columns unchanged.
     pub(super) fn project(
         &mut self,
         input: Relation,

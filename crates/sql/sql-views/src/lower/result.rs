@@ -16,6 +16,7 @@ pub(super) struct LoweredResult {
 }
 
 impl Lowering<'_> {
+    /// Lowers the whole query, casts its columns to the types of a view, and chooses the key of its records.
     pub(super) fn result(&mut self, plan: &LogicalPlan) -> PlanResult<LoweredResult> {
         let types: Vec<DataType> = types_of(plan.schema())
             .iter()
@@ -71,6 +72,8 @@ impl Lowering<'_> {
         Ok(self.project(input, columns.0))
     }
 
+    /// Chooses the key of the view's records, and numbers the duplicates if the rows have no key of their own.
+    ///
     /// `rows` must be the last relation that was added. Only its first `visible_count` columns are the view's.
     fn choose_key(&mut self, rows: Relation, visible_count: usize) -> ResultKey {
         if let Place::Node(node) = rows.place {

@@ -29,28 +29,34 @@ pub(super) fn encode(input: usize, rows: &Delta) -> RunResult<Vec<Vec<u8>>> {
     let writer = RowWriter::new(&rows.columns)?;
 
     let mut values = Vec::new();
-    let mut next_row = 0;
-    while next_row < rows.len() {
-        let first_row = next_row;
+    let mut first_row = 0;
+    while first_row < rows.len() {
         let mut value = vec![0; HEADER_BYTES];
+        let row_count = write_rows(&writer, first_row..rows.len(), &mut value);
 
-        while next_row < rows.len().min(first_row + RECORD_ROWS_MAX) {
-            let length = value.len();
-            writer.write_row(next_row, &mut value);
-
-            // A large row gets a record of its own.
-            if value.len() > RECORD_BYTES_MAX && next_row > first_row {
-                value.truncate(length);
-                break;
-            }
-            next_row += 1;
-        }
-
-        let header = [input as u32, (next_row - first_row) as u32].map(u32::to_be_bytes);
+        let header = [input as u32, row_count as u32].map(u32::to_be_bytes);
         value[..HEADER_BYTES].copy_from_slice(header.as_flattened());
         values.push(value);
+        first_row += row_count;
     }
     Ok(values)
+}
+
+/// Appends as many of the first `rows` as fit in a record, but at least one. Returns their number.
+fn write_rows(writer: &RowWriter, rows: std::ops::Range<usize>, value: &mut Vec<u8>) -> usize {
+    let mut row_count = 0;
+    for row in rows.take(RECORD_ROWS_MAX) {
+        let length = value.len();
+        writer.write_row(row, value);
+
+        // A large row gets a record of its own.
+        if value.len() > RECORD_BYTES_MAX && row_count > 0 {
+            value.truncate(length);
+            break;
+        }
+        row_count += 1;
+    }
+    row_count
 }
 
 /// A record whose rows have not been decoded yet.

@@ -109,16 +109,13 @@ impl<'a> ResultWriter<'a> {
         }
 
         let rows = changes.take(&written)?;
-        let key_values = match self.plan.key {
-            ResultKey::Columns(_) => {
-                to_values(key_columns.iter().map(|column| &rows.columns[*column]))?
-            }
-            _ => vec![
-                written
-                    .iter()
-                    .map(|row| generated_key(keys.get(*row as usize)))
-                    .collect(),
-            ],
+        let key_values = if let ResultKey::Columns(_) = self.plan.key {
+            to_values(key_columns.iter().map(|column| &rows.columns[*column]))?
+        } else {
+            let generated = written
+                .iter()
+                .map(|row| generated_key(keys.get(*row as usize)));
+            vec![generated.collect()]
         };
         self.write_keyed(&rows, key_values, rejects, context)
     }

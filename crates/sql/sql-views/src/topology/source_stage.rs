@@ -56,6 +56,7 @@ impl SourceStage {
         }
     }
 
+    /// Creates a reader for each source on this stage's topic, which decodes the columns that any of its inputs uses.
     fn new_readers(&self) -> RunResult<Vec<SourceReader>> {
         let mut readers = Vec::new();
 
@@ -116,6 +117,7 @@ impl SourceStage {
         Ok(())
     }
 
+    /// Writes `rows` to the view's topic if the view has no state, and otherwise sends them to the stateful stage.
     fn forward(
         &self,
         input: usize,
@@ -226,6 +228,19 @@ impl SourceReader {
         if !self.source.is_table && value.is_none() {
             return Ok(());
         }
+
+        self.append(record, row_time_ms, context)
+    }
+
+    /// Adds the record that has just been decoded to the batch.
+    fn append(
+        &mut self,
+        record: SourceRecord<'_>,
+        row_time_ms: i64,
+        context: &mut StageContext<'_, '_>,
+    ) -> RunResult<()> {
+        let key = record.key.map(Vec::as_slice);
+        let value = record.value.as_deref();
 
         self.decoder.read_headers(|| record.headers.clone());
         let exact_row = record

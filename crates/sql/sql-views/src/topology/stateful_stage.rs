@@ -64,6 +64,25 @@ struct EncodedInput {
     rows: Vec<u8>,
 }
 
+/// The changes of the view's result during one batch.
+#[derive(Default)]
+struct ResultBuffer {
+    deltas: Vec<Delta>,
+    bytes: usize,
+}
+
+impl ResultBuffer {
+    fn push(&mut self, delta: Delta) -> RunResult<()> {
+        self.bytes += delta.bytes();
+        if self.bytes > BATCH_OUTPUT_BYTES_MAX {
+            return Err(ViewError::BatchTooLarge(BATCH_OUTPUT_BYTES_MAX));
+        }
+
+        self.deltas.push(delta);
+        Ok(())
+    }
+}
+
 impl StatefulStage {
     pub(super) fn new(view: Arc<View>, result: Arc<Source>, store: StateStore) -> StatefulStage {
         StatefulStage {
@@ -83,17 +102,8 @@ impl StatefulStage {
         let batch = std::mem::take(&mut self.batch);
         let now = context.wall_clock_time();
 
-        let mut results: Vec<Delta> = Vec::new();
-        let mut result_bytes = 0;
-        let collect: Emit<'_> = &mut |delta, _| {
-            result_bytes += delta.bytes();
-            if result_bytes > BATCH_OUTPUT_BYTES_MAX {
-                return Err(ViewError::BatchTooLarge(BATCH_OUTPUT_BYTES_MAX));
-            }
-
-            results.push(delta);
-            Ok(())
-        };
+        let mut results = ResultBuffer::default();
+        let collect: Emit<'_> = &mut |delta, _| results.push(delta);
 
         let mut rejects = Rejects::default();
         let mut store = TaskStore {
@@ -113,28 +123,20 @@ impl StatefulStage {
         }
         dataflow.advance_time(&mut operators, collect)?;
         for (input, encoded) in &batch.inputs {
-            dataflow.apply(
-                *input,
-                encoded.decode(*input, &dataflow)?,
-                &mut operators,
-                collect,
-            )?;
+            let rows = encoded.decode(*input, &dataflow)?;
+            dataflow.apply(*input, rows, &mut operators, collect)?;
         }
 
-        let output_bytes = store.written_bytes + result_bytes;
+        let output_bytes = store.written_bytes + results.bytes;
         self.adapt_batch_size(batch.row_count, output_bytes);
 
-        if !results.is_empty() {
+        if !results.deltas.is_empty() {
             let writer = ResultWriter::new(&self.view.plan, &self.result);
-            writer.write_changes(Delta::concat(&results)?, &mut rejects, context)?;
+            writer.write_changes(Delta::concat(&results.deltas)?, &mut rejects, context)?;
         }
 
-        report_rejects(
-            rejects,
-            &self.topic,
-            |_| batch.last_offset.unwrap_or(Offset::NONE),
-            context,
-        );
+        let last_offset = batch.last_offset.unwrap_or(Offset::NONE);
+        report_rejects(rejects, &self.topic, |_| last_offset, context);
         Ok(())
     }
 
@@ -156,6 +158,7 @@ impl Processor<Vec<u8>, Bytes> for StatefulStage {
 
     const WORKS_IN_BATCHES: bool = true;
 
+    /// Adds the rows of a record to the batch, and runs the batch if it is full.
     fn process(
         &mut self,
         context: &mut StageContext<'_, '_>,

@@ -239,6 +239,7 @@ impl Call {
         Ok(changes)
     }
 
+    /// Adds the `counted` rows to a count or a sum. With `DISTINCT`, a value counts when it enters or leaves its group.
     fn add_up(
         &self,
         rows: &GroupedRows<'_>,
@@ -339,6 +340,7 @@ impl Call {
         Ok(())
     }
 
+    /// Stores the changed values, and aggregates each changed group again from all of its values.
     fn recompute(
         &self,
         rows: &GroupedRows<'_>,
@@ -393,6 +395,7 @@ struct Recomputation {
 }
 
 impl Recomputation {
+    /// Creates DataFusion's aggregate for `call`, whose columns have `types`.
     fn new(
         call: &AggregateCall,
         types: Vec<DataType>,
@@ -455,6 +458,7 @@ impl Recomputation {
         Ok(result)
     }
 
+    /// Runs the aggregate over `rows`. DataFusion's accumulators take the `ORDER BY` values after the arguments.
     fn accumulate(&self, rows: Delta) -> Result<ArrayRef, DataFusionError> {
         let row_count = rows.len();
         let batch = record_batch(&self.schema, rows.columns, row_count)?;

@@ -53,6 +53,7 @@ pub(super) struct Evaluated {
 }
 
 impl Call {
+    /// Compiles `call`, and finds how many neighbors of a row its result can depend on, if that number is small.
     pub(super) fn new(
         call: &WindowCall,
         order: &[SortKey],
@@ -105,11 +106,8 @@ impl Call {
             return aggregate_each_frame(function, frame, rows, ty);
         }
 
-        let error = match self
-            .expr
-            .evaluate(rows)
-            .and_then(|values| Ok(conform(values, ty)?))
-        {
+        let outcome = self.expr.evaluate(rows);
+        let error = match outcome.and_then(|values| Ok(conform(values, ty)?)) {
             Ok(values) => {
                 return Ok(Evaluated {
                     values,
@@ -138,6 +136,7 @@ impl Call {
     }
 }
 
+/// Aggregates the frame of each of `rows` from scratch. A frame is cut off at both ends of `rows`.
 fn aggregate_each_frame(
     function: &AggregateFunctionExpr,
     frame: Frame,
@@ -167,6 +166,7 @@ fn aggregate_each_frame(
     Ok(Evaluated { values, failures })
 }
 
+/// Returns the result of `function` over all `rows`, as a value of type `ty`.
 fn aggregate(
     function: &AggregateFunctionExpr,
     rows: &RecordBatch,
@@ -191,25 +191,29 @@ fn aggregate(
     ScalarValue::try_from_array(&conform(result.to_array()?, ty)?, 0)
 }
 
+/// Returns the frame of `call` if it is in `ROWS` and both of its bounds are near the current row.
 fn near_frame(call: &WindowCall) -> PlanResult<Option<Frame>> {
     if call.units != FrameUnits::Rows {
         return Ok(None);
     }
 
-    let distance = |bound: &FrameBound| -> PlanResult<Option<isize>> {
-        Ok(match bound {
-            FrameBound::Preceding(rows) => {
-                near_distance(&rows.to_value()?).map(|rows| -(rows as isize))
-            }
-            FrameBound::CurrentRow => Some(0),
-            FrameBound::Following(rows) => {
-                near_distance(&rows.to_value()?).map(|rows| rows as isize)
-            }
-        })
+    let start = bound_distance(&call.start)?;
+    let end = bound_distance(&call.end)?;
+    let (Some(start), Some(end)) = (start, end) else {
+        return Ok(None);
     };
+    Ok(Some(Frame { start, end }))
+}
 
-    let bounds = distance(&call.start)?.zip(distance(&call.end)?);
-    Ok(bounds.map(|(start, end)| Frame { start, end }))
+/// Returns the distance of `bound` from the current row, negative if it precedes it, or `None` if it is not near.
+fn bound_distance(bound: &FrameBound) -> PlanResult<Option<isize>> {
+    Ok(match bound {
+        FrameBound::Preceding(rows) => {
+            near_distance(&rows.to_value()?).map(|rows| -(rows as isize))
+        }
+        FrameBound::CurrentRow => Some(0),
+        FrameBound::Following(rows) => near_distance(&rows.to_value()?).map(|rows| rows as isize),
+    })
 }
 
 /// Returns the distance of the row that `lag` or `lead` reads, if it is near.
@@ -231,14 +235,16 @@ fn near_distance(rows: &ScalarValue) -> Option<usize> {
     }
 }
 
+/// Creates DataFusion's expression for `call` over one partition whose rows are in `order`.
 fn compile(
     call: &WindowCall,
     order: &[SortKey],
     input: &InputSchema<'_>,
 ) -> PlanResult<Arc<dyn WindowExpr>> {
-    let function = match call.is_aggregate {
-        true => WindowFunctionDefinition::AggregateUDF(aggregate_function(&call.name)?),
-        false => WindowFunctionDefinition::WindowUDF(window_function(&call.name)?),
+    let function = if call.is_aggregate {
+        WindowFunctionDefinition::AggregateUDF(aggregate_function(&call.name)?)
+    } else {
+        WindowFunctionDefinition::WindowUDF(window_function(&call.name)?)
     };
     let arguments = call.arguments.iter().map(|argument| input.expr(argument));
 
