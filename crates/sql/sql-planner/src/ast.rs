@@ -356,9 +356,10 @@ pub enum QueryControl {
 pub(crate) enum Statement {
     CreateSource(CreateHeader, Vec<ColumnDefinition>),
     CreateAs(CreateHeader, Box<Select>),
-    InsertSelect(Identifier, Box<Select>),
+    InsertSelect(Identifier, Vec<WithOption>, Box<Select>),
     InsertValues {
         name: Identifier,
+        options: Vec<WithOption>,
         columns: Vec<Identifier>,
         rows: Vec<Vec<Expression>>,
     },

@@ -702,12 +702,11 @@ impl Parser {
     fn parse_insert(&mut self) -> Result<Statement> {
         self.expect_word("INTO")?;
         let name = self.parse_relation_name("a stream or table name")?;
-        if self.next_is_word("WITH") {
-            self.parse_with_clause()?;
-        }
+        let options = self.parse_with_clause()?;
 
         if self.next_is_word("SELECT") {
-            return Ok(Statement::InsertSelect(name, Box::new(self.parse_query()?)));
+            let select = Box::new(self.parse_query()?);
+            return Ok(Statement::InsertSelect(name, options, select));
         }
 
         let columns = if self.next_is_symbol("(") {
@@ -724,6 +723,7 @@ impl Parser {
 
         Ok(Statement::InsertValues {
             name,
+            options,
             columns,
             rows,
         })

@@ -104,3 +104,11 @@ CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON
 SET 'ksql.functions.collect_list.limit' = 'many';
 CREATE TABLE t AS SELECT k, COLLECT_LIST(v) AS items FROM s GROUP BY k;
 ! ksql.functions.collect_list.limit must be a number of values
+
+# INSERT has no options
+CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE STREAM t (v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+INSERT INTO t WITH (QUERY_ID = 'copy') SELECT v FROM s;
+! INSERT does not support the option QUERY_ID; remove the WITH clause
+INSERT INTO t WITH (VALUE_FORMAT = 'DELIMITED') (v) VALUES (1);
+! INSERT does not support the option VALUE_FORMAT; remove the WITH clause

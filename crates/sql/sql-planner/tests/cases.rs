@@ -419,6 +419,24 @@ fn record_that_does_not_fit_an_inferred_type_fails_the_queries_that_use_the_colu
 
 /// Without a nesting limit, any user who may run queries could crash the node by overflowing a thread's small stack.
 #[test]
+fn stored_insert_with_options_is_restored() {
+    let mut catalog = Catalog::new(|| 0);
+    for name in ["s", "t"] {
+        let options = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
+        catalog
+            .execute(&format!("CREATE STREAM {name} (v INT) WITH ({options})"))
+            .unwrap();
+    }
+
+    let insert = "INSERT INTO t WITH (QUERY_ID = 'copy') SELECT v FROM s";
+    assert!(catalog.execute(insert).is_err());
+    assert!(matches!(
+        catalog.restore(insert),
+        Ok(StatementOutcome::StartPersistentQuery(_))
+    ));
+}
+
+#[test]
 fn deeply_nested_statements_are_rejected() {
     const STATEMENT_BYTES: usize = 20_000;
     let mut catalog = Catalog::new(|| 0);

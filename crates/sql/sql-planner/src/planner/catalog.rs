@@ -418,16 +418,20 @@ impl Catalog {
         match statement {
             Statement::CreateSource(create, columns) => self.create_source(&create, &columns),
             Statement::CreateAs(create, select) => self.execute_create_as(&create, &select, text),
-            Statement::InsertSelect(name, select) => {
+            Statement::InsertSelect(name, options, select) => {
+                self.reject_insert_options(&options)?;
                 self.execute_insert_select(&name, &select, text)
             }
             Statement::InsertValues {
                 name,
+                options,
                 columns,
                 rows,
-            } => self
-                .build_insert_records(&name, &columns, &rows)
-                .map(StatementOutcome::Insert),
+            } => {
+                self.reject_insert_options(&options)?;
+                self.build_insert_records(&name, &columns, &rows)
+                    .map(StatementOutcome::Insert)
+            }
             Statement::RestoreView(view) => self.restore_plain_view(view),
             Statement::Drop(statement) => self.drop_relation(&statement),
             Statement::Rename {

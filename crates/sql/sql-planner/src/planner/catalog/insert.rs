@@ -1,9 +1,9 @@
 //! Builds the records for `INSERT INTO .. VALUES`.
 
 use super::{Catalog, InsertedRecord};
-use crate::ast::{Expression, ExpressionKind as Written};
+use crate::ast::{Expression, ExpressionKind as Written, WithOption};
 use crate::compile::Compiler;
-use crate::error::{Result, error_at};
+use crate::error::{Result, SqlError, error_at};
 use crate::formats::SerdeLayout;
 use crate::limits::{VALUE_BYTES_MAX, value_size_bytes};
 use crate::names::Identifier;
@@ -16,6 +16,23 @@ use std::sync::Arc;
 const INSERT_BYTES_MAX: usize = 16 << 20;
 
 impl Catalog {
+    /// Fails if an `INSERT` has options in a `WITH` clause, none of which would have an effect.
+    pub(super) fn reject_insert_options(&self, options: &[WithOption]) -> Result<()> {
+        // Earlier versions ignored the options, and their stored queries must keep running.
+        if self.is_restoring {
+            return Ok(());
+        }
+        let Some(WithOption { name, .. }) = options.first() else {
+            return Ok(());
+        };
+
+        let message = format!(
+            "INSERT does not support the option {}; remove the WITH clause",
+            name.text
+        );
+        Err(SqlError::unsupported(name.position, message))
+    }
+
     pub(super) fn lookup_writable_source(&self, name: &Identifier) -> Result<Arc<Source>> {
         let source = self.lookup_source(name)?;
         if source.is_read_only {
