@@ -1,4 +1,4 @@
-//! Array, map and struct constructors, and coercion of values to a common type.
+//! Array, map and struct constructors, access to their elements, and coercion of values to a common type.
 
 use super::{Compiler, cast_to, parse_number};
 use crate::ast::{Expression, ExpressionKind as Written};
@@ -7,6 +7,39 @@ use crate::expr::{Expr, ExprKind};
 use crate::types::Type;
 
 impl Compiler<'_> {
+    /// Compiles `value[index]`, which selects an item of an array or the value of a key in a map.
+    pub(super) fn compile_subscript(
+        &mut self,
+        at: usize,
+        value: &Expression,
+        index: &Expression,
+    ) -> Result<(ExprKind, Type)> {
+        let value = self.compile(value)?;
+
+        match value.ty.clone() {
+            Type::Array(item_type) => {
+                let position = self.compile(index)?;
+                if !matches!(position.ty, Type::Int | Type::BigInt) {
+                    let message = format!("an array index must be an integer, not {}", position.ty);
+                    return error_at(index.pos, message);
+                }
+
+                let kind = ExprKind::Item(Box::new(value), Box::new(position));
+                Ok((kind, (*item_type).clone()))
+            }
+            Type::Map(key_type, value_type) => {
+                let key = self.compile_as_type(index, &key_type)?;
+
+                let kind = ExprKind::Entry(Box::new(value), Box::new(key));
+                Ok((kind, (*value_type).clone()))
+            }
+            ty => error_at(
+                at,
+                format!("a subscript [..] requires an ARRAY or a MAP, not {ty}"),
+            ),
+        }
+    }
+
     pub(super) fn compile_field_access(
         &mut self,
         at: usize,
