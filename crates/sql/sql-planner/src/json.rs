@@ -2,6 +2,9 @@
 //!
 //! Continuous and bounded queries both read records with [`Reader::read_columns`]. It checks every declared column
 //! against its type, whether or not the query uses the column, so all queries agree on which records are unreadable.
+//!
+//! The `record-filter` crate has a different scanner, which finds raw text by path in bytes that need not be UTF-8, and
+//! tolerates malformed input. This reader must reject such input, and converts values to their types in the same pass.
 
 mod scalar;
 mod words;
