@@ -203,9 +203,16 @@ impl Client {
             inner: Arc::new(inner),
         };
 
-        // An empty topic list requests only the brokers, whereas `None` would request all topics.
-        client.refresh_metadata(Some(&[]), false).await?;
+        client.refresh_brokers().await?;
         Ok(client)
+    }
+
+    /// Refreshes the cached brokers and controller, but no topic.
+    pub(crate) async fn refresh_brokers(&self) -> Result<(), Error> {
+        // An empty topic list requests only the brokers, whereas `None` would request all topics.
+        let auto_create_topics = false;
+        self.refresh_metadata(Some(&[]), auto_create_topics).await?;
+        Ok(())
     }
 
     /// Returns the client's options.
@@ -363,6 +370,8 @@ impl Client {
         Box::pin(self.try_connect_to_broker(metadata, broker))
     }
 
+    /// Opens a connection to a broker's advertised address. If that address has never worked, warns about a slow
+    /// attempt, and reports a failure as [`Error::AdvertisedUnreachable`].
     async fn try_connect_to_broker(
         &self,
         metadata: &ClusterMetadata,
@@ -457,6 +466,7 @@ impl Client {
         Box::pin(self.find_any_channel())
     }
 
+    /// Returns the first of these that works: an open shared connection, a known broker, or a bootstrap address.
     async fn find_any_channel(&self) -> Result<Channel, Error> {
         if let Some(channel) = self.any_open_shared_channel() {
             return Ok(channel);
@@ -526,7 +536,7 @@ impl Client {
                     tracing::debug!(%error, "failed to connect to the controller; looking it up again")
                 }
             }
-            self.refresh_metadata(Some(&[]), false).await?;
+            self.refresh_brokers().await?;
         }
 
         let metadata = self.metadata();
@@ -576,6 +586,8 @@ impl Client {
             .await
     }
 
+    /// Sends one Metadata request for `topics`, or for all topics if `None`, and caches the response. Returns the
+    /// topics that had errors. If `create` is true, the broker may auto-create them.
     async fn try_refresh_metadata(
         &self,
         channel: Channel,
@@ -608,8 +620,9 @@ impl Client {
         Error::check_error_code("cannot describe the cluster", response.error_code, None)?;
 
         let source_address = channel.address().to_string();
+        let has_all_topics = topics.is_none();
         let mut cache = self.inner.metadata.lock();
-        Ok(cache.update(Instant::now(), source_address, response, topics.is_none()))
+        Ok(cache.update(Instant::now(), source_address, response, has_all_topics))
     }
 
     /// Refreshes the metadata of `topics` with one request, and returns the error of each topic that failed. If

@@ -384,7 +384,8 @@ impl Consumer {
         });
     }
 
-    /// Waits for records through the client's shared long poll. Until that includes this consumer, fetches as usual.
+    /// Waits for records through the client's shared long poll, if the poll in flight covers this consumer's positions.
+    /// Otherwise registers them for the next poll, and fetches as usual in the meantime.
     fn start_idle_fetch(&mut self, fetch: PlannedFetch) {
         let position = |target: &FetchTarget| (target.key.clone(), target.offset);
         let positions = BTreeMap::from_iter(fetch.targets.iter().map(position));

@@ -67,7 +67,7 @@ impl Client {
 
         // Callers connect by node ID, so the cached metadata must have the coordinator's address.
         if !self.metadata().brokers.contains_key(&node) {
-            self.refresh_metadata(Some(&[]), false).await?;
+            self.refresh_brokers().await?;
         }
         Ok(node)
     }

@@ -247,10 +247,12 @@ impl GroupConsumer {
             let advanced = tokio::time::timeout(turn, self.advance(&handoff)).await;
             self.check_in();
 
-            match advanced {
-                Ok(Ok(Some(event))) => return Ok(event),
-                Ok(Err(error)) => return Err(error),
-                Ok(Ok(None)) | Err(_) => {}
+            let Ok(outcome) = advanced else {
+                // The turn has ended. `advance` is cancel-safe, so the next turn continues its work.
+                continue;
+            };
+            if let Some(event) = outcome? {
+                return Ok(event);
             }
         }
     }
@@ -275,10 +277,9 @@ impl GroupConsumer {
         match self.session.as_ref().and_then(Session::take_change) {
             Some(Change::End) => self.end_session(handoff).await,
             Some(Change::Revoke(partitions)) => {
+                let to_report = Vec::from_iter(partitions.iter().cloned());
                 self.revoked = partitions;
-                Ok(Some(GroupConsumerEvent::Revoked(Vec::from_iter(
-                    self.revoked.clone(),
-                ))))
+                Ok(Some(GroupConsumerEvent::Revoked(to_report)))
             }
             Some(Change::Acquire(partitions)) => {
                 self.start_positioning(handoff, partitions);
@@ -309,6 +310,7 @@ impl GroupConsumer {
         }
     }
 
+    /// Starts the step that looks up where to read newly acquired partitions. A change of the assignment cancels it.
     fn start_positioning(&mut self, handoff: &SharedHandoff, partitions: Partitions) {
         let client = self.client.clone();
         let handoff = Arc::clone(handoff);
@@ -321,15 +323,10 @@ impl GroupConsumer {
 
             // The search for a deleted topic lasts until its deadline, but the group revokes such a topic sooner.
             let is_superseded = |handoff: &Handoff| handoff.has_ended() || !handoff.is_released();
-            let found = tokio::select! {
+            tokio::select! {
                 biased;
-                positions = search => Some(positions),
-                () = wait_until(&handoff, is_superseded) => None,
-            };
-
-            match found {
-                Some(positions) => Finished::Positioning(partitions, positions),
-                None => Finished::Superseded(partitions),
+                positions = search => Finished::Positioning(partitions.clone(), positions),
+                () = wait_until(&handoff, is_superseded) => Finished::Superseded(partitions.clone()),
             }
         });
     }
@@ -387,6 +384,7 @@ impl GroupConsumer {
         positions
     }
 
+    /// Applies the result of a step. Partitions that the step did not start to read are released to the session.
     fn finish_step(
         &mut self,
         handoff: &SharedHandoff,
@@ -420,6 +418,7 @@ impl GroupConsumer {
         }
     }
 
+    /// Assigns partitions to the consumer at these positions, and returns the event that reports them.
     fn start_reading(&mut self, positions: Positions) -> GroupConsumerEvent {
         let mut offsets = BTreeMap::new();
 
@@ -455,7 +454,8 @@ impl GroupConsumer {
             .and_then(|interval| Instant::now().checked_add(interval.max(COMMIT_INTERVAL_MIN)));
     }
 
-    /// Reports the lost partitions, and in the next call the error, if there is one. Then allows a new session.
+    /// Ends a membership that is over, in up to two calls. The first reports the lost partitions, if there are any. The
+    /// last closes the session, so that a new one can start, and returns the error that ended it.
     async fn end_session(
         &mut self,
         handoff: &SharedHandoff,
@@ -476,19 +476,18 @@ impl GroupConsumer {
         }
         self.session = None;
 
+        let Some(error) = handoff.borrow().error.clone() else {
+            return Ok(None);
+        };
+
         // Only the first join has a deadline. A consumer that has been reading outlasts any outage.
         let has_read = !self.first_topic_ids.is_empty();
-        let is_outage =
-            |error: &Error| error.is_retriable() || matches!(error, Error::Deadline { .. });
-
-        match handoff.borrow().error.clone() {
-            Some(error) if has_read && is_outage(&error) => {
-                tracing::warn!(%error, "failed to rejoin the group; retrying");
-                Ok(None)
-            }
-            Some(error) => Err(error),
-            None => Ok(None),
+        let is_outage = error.is_retriable() || matches!(error, Error::Deadline { .. });
+        if has_read && is_outage {
+            tracing::warn!(%error, "failed to rejoin the group; retrying");
+            return Ok(None);
         }
+        Err(error)
     }
 
     /// Returns the partitions that this member reads, in order. They change only during a poll.
@@ -594,7 +593,7 @@ impl GroupConsumer {
         offsets::commit(&self.client, &session.handoff, &positions).await
     }
 
-    /// Returns the log that an offset of the application belongs to.
+    /// Adds the leader epoch and topic ID to an offset that the application commits, as far as they are known.
     fn locate_offset(&self, key: &TopicPartition, offset: i64) -> LogPosition {
         let (topic, partition) = key;
 

@@ -38,6 +38,7 @@ use shared_state::Shared;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 use transaction::TransactionManager;
 pub use transaction::TransactionOptions;
@@ -90,6 +91,14 @@ use types::ErrorCode;
 /// ```
 pub struct Producer {
     shared: Arc<Shared>,
+}
+
+/// The result of offering a record to the accumulator.
+enum SendAttempt<'a> {
+    Accepted(Delivery),
+    /// The future completes when a batch may have freed buffer space.
+    BufferFull(Notified<'a>),
+    NeedsMetadata,
 }
 
 impl Producer {
@@ -156,12 +165,10 @@ impl Producer {
     /// Fails if the topic or partition cannot be found, the record is too large, or the producer has stopped after a
     /// failure.
     pub async fn send(&self, topic: &str, record: &ProducerRecord<'_>) -> Result<Delivery, Error> {
-        let shared = &*self.shared;
-
         // A loop of sends must not keep the sender from running on this thread.
         tokio::task::consume_budget().await;
 
-        let partition = match (record.partition, &shared.options.partitioner) {
+        let partition = match (record.partition, &self.shared.options.partitioner) {
             (None, Some(partitioner)) => {
                 let partition_count = self.partition_count(topic).await?;
                 partitioner.partition(topic, record, partition_count)
@@ -170,41 +177,49 @@ impl Producer {
         };
 
         loop {
-            let now = Instant::now();
-            let new_record = record.to_new_record(now);
-
-            let free_space = {
-                let mut accumulator = shared.accumulator.lock();
-                if let Some(transactions) = &shared.transactions {
-                    transactions.mark_transaction_started()?;
-                }
-
-                match accumulator.append(now, topic, partition, &new_record)? {
-                    Append::Accepted {
-                        delivery,
-                        should_wake_sender,
-                    } => {
-                        drop(accumulator);
-
-                        if should_wake_sender {
-                            shared.sender_wakeup.notify_one();
-                        }
-                        return Ok(delivery);
-                    }
-                    // Listen before the lock is released, so that no wakeup is lost.
-                    Append::BufferFull => Some(shared.caller_wakeup.notified()),
-                    Append::NeedsMetadata => None,
-                }
-            };
-
-            match free_space {
-                Some(free_space) => {
+            match self.try_append(topic, partition, record)? {
+                SendAttempt::Accepted(delivery) => return Ok(delivery),
+                SendAttempt::BufferFull(free_space) => {
                     // While memory is short, batches do not linger, so the sender may be able to free some now.
-                    shared.sender_wakeup.notify_one();
+                    self.shared.sender_wakeup.notify_one();
                     free_space.await;
                 }
-                None => Box::pin(self.load_topic(topic, partition)).await?,
+                SendAttempt::NeedsMetadata => Box::pin(self.load_topic(topic, partition)).await?,
             }
+        }
+    }
+
+    /// Offers a record to the accumulator once, and wakes the sender if that gives it earlier work.
+    fn try_append(
+        &self,
+        topic: &str,
+        partition: Option<i32>,
+        record: &ProducerRecord<'_>,
+    ) -> Result<SendAttempt<'_>, Error> {
+        let shared = &*self.shared;
+        let now = Instant::now();
+        let new_record = record.to_new_record(now);
+
+        let mut accumulator = shared.accumulator.lock();
+        if let Some(transactions) = &shared.transactions {
+            transactions.mark_transaction_started()?;
+        }
+
+        match accumulator.append(now, topic, partition, &new_record)? {
+            Append::Accepted {
+                delivery,
+                should_wake_sender,
+            } => {
+                drop(accumulator);
+
+                if should_wake_sender {
+                    shared.sender_wakeup.notify_one();
+                }
+                Ok(SendAttempt::Accepted(delivery))
+            }
+            // Listen before the lock is released, so that no wakeup is lost.
+            Append::BufferFull => Ok(SendAttempt::BufferFull(shared.caller_wakeup.notified())),
+            Append::NeedsMetadata => Ok(SendAttempt::NeedsMetadata),
         }
     }
 

@@ -16,7 +16,7 @@ use protocol::messages::share_acknowledge_request::{
 use protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest,
 };
-use protocol::messages::share_fetch_response::PartitionData;
+use protocol::messages::share_fetch_response::{PartitionData, ShareFetchableTopicResponse};
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::Assignment;
 pub use records::ShareRecords;
@@ -484,6 +484,7 @@ impl ShareConsumer {
         }
     }
 
+    /// Sends one heartbeat to the coordinator, takes the epoch and assignment of its response, and schedules the next.
     async fn send_heartbeat(
         &mut self,
         request: &ShareGroupHeartbeatRequest<'static>,
@@ -593,6 +594,7 @@ impl ShareConsumer {
             .map(str::to_owned))
     }
 
+    /// Sends a fetch for `partitions` to a broker in the background. The fetch carries the pending acknowledgments.
     fn start_fetch(&mut self, node: i32, partitions: BTreeSet<TopicIdPartition>) {
         let Some(session) = self.sessions.get_mut(&node) else {
             return;
@@ -631,7 +633,8 @@ impl ShareConsumer {
         });
     }
 
-    /// Processes a ShareFetch response.
+    /// Takes in the result of a ShareFetch. A retriable error or a lost session resets the broker's session, and any
+    /// other error is returned.
     fn handle_response(&mut self, fetched: CompletedShareFetch) -> Result<(), Error> {
         let context = self.error_context("fetch as a member of");
         let Some(session) = self.sessions.get_mut(&fetched.node) else {
@@ -661,41 +664,48 @@ impl ShareConsumer {
         }
 
         session.has_in_flight_acks = false;
-        session.is_idle = true;
-        for topic in &response.responses {
-            let Some(name) = self.topic_names.get(&topic.topic_id) else {
-                continue;
-            };
-
-            for data in &topic.partitions {
-                if let Err(error) = check_acks(&self.options.group, name, data) {
-                    tracing::warn!(%error, "records were acknowledged too late and will be redelivered");
-                    session.ack_error = Some(error);
-                }
-
-                if has_stale_metadata(&context, name, data)? {
-                    self.client.invalidate_topic(name);
-                    session.is_idle = false;
-                    session.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
-                } else if !data.acquired_records.is_empty() {
-                    session.is_idle = false;
-                    let bytes_max = self.options.max_decompressed_bytes;
-                    let records = ShareRecords::new(
-                        &frame,
-                        fetched.node,
-                        topic.topic_id,
-                        name,
-                        data,
-                        bytes_max,
-                    );
-                    self.ready.push(records);
-                }
-            }
-        }
-
         // A fetch that requested no partitions always comes back empty, so it must not mark the session as idle.
-        if fetched.partitions.is_empty() {
-            session.is_idle = false;
+        session.is_idle = !fetched.partitions.is_empty();
+
+        for topic in &response.responses {
+            self.handle_fetched_topic(fetched.node, &frame, topic, &context)?;
+        }
+        Ok(())
+    }
+
+    /// Queues the acquired records of one topic in a response from `node`, and notes rejected acknowledgments. Records
+    /// or a stale leader mean that the session is not idle.
+    fn handle_fetched_topic(
+        &mut self,
+        node: i32,
+        frame: &Arc<ResponseFrame<ShareFetchRequest<'static>>>,
+        topic: &ShareFetchableTopicResponse<'_>,
+        context: &str,
+    ) -> Result<(), Error> {
+        let Some(name) = self.topic_names.get(&topic.topic_id) else {
+            return Ok(());
+        };
+        let session = self
+            .sessions
+            .get_mut(&node)
+            .expect("the caller has found the session");
+
+        for data in &topic.partitions {
+            if let Err(error) = check_acks(&self.options.group, name, data) {
+                tracing::warn!(%error, "records were acknowledged too late and will be redelivered");
+                session.ack_error = Some(error);
+            }
+
+            if has_stale_metadata(context, name, data)? {
+                self.client.invalidate_topic(name);
+                session.is_idle = false;
+                session.retry_at = Some(Instant::now() + INITIAL_BACKOFF);
+            } else if !data.acquired_records.is_empty() {
+                session.is_idle = false;
+                let bytes_max = self.options.max_decompressed_bytes;
+                let records = ShareRecords::new(frame, node, topic.topic_id, name, data, bytes_max);
+                self.ready.push(records);
+            }
         }
         Ok(())
     }

@@ -152,6 +152,8 @@ impl StateTopic {
         }
     }
 
+    /// Applies the topic's records to `state`, resuming after the last published position. Publishes the position only
+    /// once it has reached the end offset that the topic had when this call began.
     async fn replay_until_error(&self, state: &impl ReplayState) -> Result<Infallible, Error> {
         self.create_if_missing().await?;
 
@@ -239,6 +241,7 @@ impl StateTopic {
         Ok(())
     }
 
+    /// Returns the brokers' [`REPLICATION_FACTOR`], or a factor that the live brokers can provide if it is unreadable.
     async fn replication_factor(&self, admin: &Admin) -> Result<i16, Error> {
         let cluster = self.client.metadata();
         let broker = ConfigResource::Broker(cluster.brokers.keys().next().copied());

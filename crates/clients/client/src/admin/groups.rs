@@ -233,22 +233,7 @@ impl Admin {
         };
         let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=newest)?;
 
-        let mut request = OffsetFetchRequest {
-            // Versions before 7 do not support `require_stable`.
-            require_stable: isolation == Isolation::ReadCommitted
-                && version >= REQUIRE_STABLE_MIN_VERSION,
-            ..OffsetFetchRequest::default()
-        };
-        if version >= MULTI_GROUP_MIN_VERSION {
-            request.groups.push(OffsetFetchRequestGroup {
-                group_id: Cow::Borrowed(group),
-                topics: topics.map(<[_]>::to_vec),
-                ..OffsetFetchRequestGroup::default()
-            });
-        } else {
-            request.group_id = Cow::Borrowed(group);
-            request.topics = None;
-        }
+        let request = offset_fetch_request(group, isolation, topics, version);
 
         let frame = channel.send(&request, version).await?;
         let mut response = frame.decode()?;
@@ -321,12 +306,11 @@ impl Admin {
         for topic in &frame.decode()?.topics {
             // A response has either the name or the ID.
             let mut name = &*topic.name;
-            if has_topic_ids
-                && let Some(offset) = offsets
+            if has_topic_ids {
+                let requested = offsets
                     .iter()
-                    .find(|offset| offset.topic_id == topic.topic_id)
-            {
-                name = offset.topic();
+                    .find(|offset| offset.topic_id == topic.topic_id);
+                name = requested.map_or(name, OffsetToCommit::topic);
             }
 
             for result in &topic.partitions {
@@ -448,6 +432,34 @@ fn restore_topic_names(
     }
 }
 
+/// Builds an OffsetFetch request in the layout of `version`. A version with a single group requests all its offsets.
+fn offset_fetch_request<'a>(
+    group: &'a str,
+    isolation: Isolation,
+    topics: Option<&[OffsetFetchRequestTopics<'a>]>,
+    version: i16,
+) -> OffsetFetchRequest<'a> {
+    let mut request = OffsetFetchRequest {
+        // Versions before 7 do not support `require_stable`.
+        require_stable: isolation == Isolation::ReadCommitted
+            && version >= REQUIRE_STABLE_MIN_VERSION,
+        ..OffsetFetchRequest::default()
+    };
+    if version >= MULTI_GROUP_MIN_VERSION {
+        request.groups.push(OffsetFetchRequestGroup {
+            group_id: Cow::Borrowed(group),
+            topics: topics.map(<[_]>::to_vec),
+            ..OffsetFetchRequestGroup::default()
+        });
+    } else {
+        request.group_id = Cow::Borrowed(group);
+        request.topics = None;
+    }
+
+    request
+}
+
+/// Builds the request that commits `offsets`, which must be sorted by topic.
 fn offset_commit_request<'a>(
     member: &'a GroupMetadata,
     offsets: &'a [OffsetToCommit<'_>],

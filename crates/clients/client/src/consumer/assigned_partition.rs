@@ -262,38 +262,43 @@ impl AssignedPartition {
             return Step::Reset(timestamp);
         }
 
-        let key = self.key.clone();
-        let leader_epoch = self.route.leader_epoch;
-
-        // A new leader may lack records that were already read, so it must confirm the position before the next
-        // fetch (KIP-320).
-        if let Some(ReadEpoch { epoch, .. }) = self.position_epoch
-            && leader_epoch > self.validated_leader_epoch
-        {
-            return Step::Validate(
-                leader,
-                EpochQuery {
-                    key,
-                    leader_epoch,
-                    epoch,
-                },
-            );
+        if let Some(query) = self.pending_validation() {
+            return Step::Validate(leader, query);
         }
 
-        self.read_replica
-            .take_if(|(_, expires_at)| *expires_at <= now);
-        let broker = match self.read_replica {
-            Some((follower, _)) => follower,
-            None => leader,
-        };
-
         let target = FetchTarget {
-            key,
+            key: self.key.clone(),
             topic_id,
-            leader_epoch,
+            leader_epoch: self.route.leader_epoch,
             offset: self.position,
         };
+        let broker = self.current_read_replica(now).unwrap_or(leader);
         Step::Fetch(broker, target)
+    }
+
+    /// Returns the query that must precede the next fetch, if the leader has changed. A new leader may lack records
+    /// that were already read, so it must confirm the position (KIP-320).
+    fn pending_validation(&self) -> Option<EpochQuery> {
+        let read = self.position_epoch?;
+        if self.route.leader_epoch <= self.validated_leader_epoch {
+            return None;
+        }
+
+        Some(EpochQuery {
+            key: self.key.clone(),
+            leader_epoch: self.route.leader_epoch,
+            epoch: read.epoch,
+        })
+    }
+
+    /// Returns the follower to read from, and forgets it once it has expired.
+    fn current_read_replica(&mut self, now: Instant) -> Option<i32> {
+        let (follower, expires_at) = self.read_replica?;
+        if expires_at <= now {
+            self.read_replica = None;
+            return None;
+        }
+        Some(follower)
     }
 
     fn on_topic_recreated(&mut self, now: Instant) {
@@ -336,7 +341,9 @@ impl AssignedPartition {
         self.move_to(offset);
     }
 
-    /// Takes the answer to a [`Step::Validate`], which is `None` if the leader cannot tell.
+    /// Takes the answer to a [`Step::Validate`]: where the position's epoch ends in the leader's log, or `None` if the
+    /// leader cannot tell. If that is before the position, the log was truncated, and the position moves back to it,
+    /// unless the offset reset policy forbids that. Only then does the position remain unvalidated.
     pub(super) fn on_epoch_end(&mut self, now: Instant, end: Option<EpochEnd>) {
         let (Some(read_epoch), Some(end)) = (self.position_epoch, end) else {
             tracing::warn!(
@@ -401,24 +408,18 @@ impl AssignedPartition {
             self.position
         );
 
-        if let Some(last) = last_epoch
-            && self
-                .position_epoch
-                .is_none_or(|known| known.epoch != last.epoch)
-        {
-            self.set_position_epoch(last);
+        match last_epoch {
+            Some(last) => {
+                let is_new_epoch = self
+                    .position_epoch
+                    .is_none_or(|known| known.epoch != last.epoch);
+                if is_new_epoch {
+                    self.set_position_epoch(last);
+                }
+            }
+            None => self.assume_leader_epoch(next_offset, ends.high_watermark),
         }
         self.position = next_offset;
-
-        // Until a batch is read, the leader's epoch stands in for that of the previous record. That record cannot
-        // have a later epoch, so the end of the leader's epoch still reveals a truncation.
-        let follows_committed_record = (1..=ends.high_watermark).contains(&next_offset);
-        if self.position_epoch.is_none() && last_epoch.is_none() && follows_committed_record {
-            self.set_position_epoch(ReadEpoch {
-                epoch: self.route.leader_epoch,
-                since_offset: next_offset,
-            });
-        }
 
         if self.route.topic_id != Uuid::ZERO {
             self.position_topic_id = Some(self.route.topic_id);
@@ -430,12 +431,25 @@ impl AssignedPartition {
         self.failing_since = None;
     }
 
+    /// Lets the leader's epoch stand in for that of the record before `position`, until a batch is read. That record
+    /// cannot have a later epoch, so the end of the leader's epoch still reveals a truncation.
+    fn assume_leader_epoch(&mut self, position: i64, high_watermark: i64) {
+        let follows_committed_record = (1..=high_watermark).contains(&position);
+        if self.position_epoch.is_none() && follows_committed_record {
+            self.set_position_epoch(ReadEpoch {
+                epoch: self.route.leader_epoch,
+                since_offset: position,
+            });
+        }
+    }
+
     /// Takes the leader's advice to read from a follower.
     pub(super) fn on_read_replica(&mut self, now: Instant, follower: i32) {
         self.read_replica = Some((follower, now + READ_REPLICA_LIFETIME));
     }
 
-    /// Takes the error code of a fetch for this partition.
+    /// Takes the error code of a fetch for this partition. An offset that is out of range is first checked with the
+    /// leader, then checked for a truncation, and only then reset by the policy.
     pub(super) fn on_fetch_error(&mut self, now: Instant, code: i16) {
         let position = self.position;
         let context = format!("cannot read {} at offset {position}", self.key);

@@ -49,6 +49,67 @@ pub(super) struct PlannedReset {
     pub(super) timestamp: i64,
 }
 
+/// Collects the steps of the partitions into a [`Plan`], with at most one fetch and one validation per broker.
+#[derive(Default)]
+struct PlanBuilder {
+    /// The number of requests that the fetcher has planned, including those of this plan.
+    request_count: u64,
+    plan: Plan,
+    fetches: BTreeMap<i32, PlannedFetch>,
+    validations: BTreeMap<i32, PlannedValidation>,
+}
+
+impl PlanBuilder {
+    fn wake_by(&mut self, deadline: Instant) {
+        let earliest = self.plan.wake_at.get_or_insert(deadline);
+        *earliest = deadline.min(*earliest);
+    }
+
+    fn add_reset(&mut self, key: TopicPartition, timestamp: i64) -> RequestId {
+        let id = next_request_id(&mut self.request_count);
+        self.plan.resets.push(PlannedReset { id, key, timestamp });
+        id
+    }
+
+    fn add_validation(&mut self, leader: i32, query: EpochQuery) -> RequestId {
+        let validation = self
+            .validations
+            .entry(leader)
+            .or_insert_with(|| PlannedValidation {
+                id: next_request_id(&mut self.request_count),
+                leader,
+                queries: Vec::new(),
+            });
+
+        validation.queries.push(query);
+        validation.id
+    }
+
+    fn add_fetch(&mut self, broker: i32, target: FetchTarget) -> RequestId {
+        let fetch = self.fetches.entry(broker).or_insert_with(|| PlannedFetch {
+            id: next_request_id(&mut self.request_count),
+            broker,
+            targets: Vec::new(),
+        });
+
+        fetch.targets.push(target);
+        fetch.id
+    }
+
+    fn finish(mut self) -> Plan {
+        self.plan.fetches.extend(self.fetches.into_values());
+        self.plan.validations.extend(self.validations.into_values());
+        // The partitions were visited by topic, so duplicates are adjacent.
+        self.plan.topics_to_refresh.dedup();
+        self.plan
+    }
+}
+
+fn next_request_id(request_count: &mut u64) -> RequestId {
+    *request_count += 1;
+    RequestId(*request_count)
+}
+
 #[derive(Default)]
 struct BrokerState {
     session: FetchSession,
@@ -201,47 +262,29 @@ impl Fetcher {
         }
     }
 
+    /// Returns the requests that the partitions need now, and marks them as pending. At most one Metadata request, and
+    /// one fetch per broker, is in flight.
     pub(super) fn plan(&mut self, now: Instant) -> Plan {
-        let mut plan = Plan::default();
-        let mut fetches: BTreeMap<i32, PlannedFetch> = BTreeMap::new();
-        let mut validations: BTreeMap<i32, PlannedValidation> = BTreeMap::new();
-
-        let mut new_id = || {
-            self.request_count += 1;
-            RequestId(self.request_count)
+        let mut builder = PlanBuilder {
+            request_count: self.request_count,
+            ..PlanBuilder::default()
         };
 
         for partition in self.topics.values_mut().flat_map(BTreeMap::values_mut) {
             match partition.next_step(now) {
                 Step::Wait => {}
-                Step::WaitUntil(ready_at) => {
-                    let earliest = plan.wake_at.get_or_insert(ready_at);
-                    *earliest = ready_at.min(*earliest);
-                }
+                Step::WaitUntil(ready_at) => builder.wake_by(ready_at),
                 Step::FindLeader if self.is_refreshing => {}
-                Step::FindLeader => plan
-                    .topics_to_refresh
-                    .push(Arc::clone(&partition.key.topic)),
+                Step::FindLeader => {
+                    let topic = Arc::clone(&partition.key.topic);
+                    builder.plan.topics_to_refresh.push(topic);
+                }
                 Step::Reset(timestamp) => {
-                    let reset = PlannedReset {
-                        id: new_id(),
-                        key: partition.key.clone(),
-                        timestamp,
-                    };
-
-                    partition.pending_request = Some(reset.id);
-                    plan.resets.push(reset);
+                    let id = builder.add_reset(partition.key.clone(), timestamp);
+                    partition.pending_request = Some(id);
                 }
                 Step::Validate(leader, query) => {
-                    let new = || PlannedValidation {
-                        id: new_id(),
-                        leader,
-                        queries: Vec::new(),
-                    };
-                    let validation = validations.entry(leader).or_insert_with(new);
-
-                    partition.pending_request = Some(validation.id);
-                    validation.queries.push(query);
+                    partition.pending_request = Some(builder.add_validation(leader, query));
                 }
                 Step::Fetch(broker, target) => {
                     let state = self.brokers.entry(broker).or_default();
@@ -253,28 +296,16 @@ impl Fetcher {
                     if partition.needs_ends() {
                         state.session.restart();
                     }
-
-                    let new = || PlannedFetch {
-                        id: new_id(),
-                        broker,
-                        targets: Vec::new(),
-                    };
-                    let fetch = fetches.entry(broker).or_insert_with(new);
-
-                    partition.pending_request = Some(fetch.id);
-                    fetch.targets.push(target);
+                    partition.pending_request = Some(builder.add_fetch(broker, target));
                 }
             }
         }
 
-        for fetch in fetches.values() {
+        self.request_count = builder.request_count;
+        let plan = builder.finish();
+        for fetch in &plan.fetches {
             self.broker_mut(fetch).pending_fetch = Some(fetch.id);
         }
-        plan.fetches.extend(fetches.into_values());
-        plan.validations.extend(validations.into_values());
-
-        // The partitions were visited by topic, so duplicates are adjacent.
-        plan.topics_to_refresh.dedup();
         self.is_refreshing |= !plan.topics_to_refresh.is_empty();
 
         plan
@@ -334,6 +365,7 @@ impl Fetcher {
         }
     }
 
+    /// Applies a fetch response to its session and to the partitions that still wait for it.
     fn apply_response(
         &mut self,
         now: Instant,
@@ -382,6 +414,8 @@ impl Fetcher {
         Ok(())
     }
 
+    /// Applies one partition's part of a fetch response: an error, a redirection to a follower, or records. The records
+    /// are queued for the application if they move the position or the end offsets.
     fn apply_partition(
         &mut self,
         now: Instant,

@@ -1,8 +1,8 @@
 //! Lets an idle consumer wait for new records on a broker through a single fetch, which all idle consumers of the
 //! client share.
 
-use crate::client::Client;
 use crate::client::shared_long_polls::{LongPollStage, LongPollWaiter, SharedFetchKey};
+use crate::client::{Client, PoolId};
 use crate::consumer::options::ConsumerOptions;
 use crate::consumer::requests::{FetchTarget, fetch_request, send_fetch};
 use crate::error::Error;
@@ -90,30 +90,12 @@ impl Drop for IdleWaitRegistration {
 
 /// Sends shared fetches to a broker for as long as any consumer is waiting.
 pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
-    let (node, isolation) = group;
+    let (node, _) = group;
     let pool = client.new_pool();
 
     while let Some(positions) = client.shared_long_polls().next_fetch_positions(group) {
         let pause = FETCH_DELAY_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
-        let targets = fetch_targets(&client, positions);
-        let ids = targets
-            .iter()
-            .map(|target| (target.topic_id, Arc::clone(&target.key.topic)))
-            .collect();
-
-        // Only the end offsets of the response are used. The consumers fetch the records themselves.
-        let options = ConsumerOptions {
-            isolation,
-            max_wait: MAX_FETCH_WAIT,
-            max_bytes: 1,
-            partition_bytes: 1,
-            ..ConsumerOptions::default()
-        };
-        let request = fetch_request(&options, &targets);
-        let has_topic_ids = targets.iter().all(FetchTarget::has_topic_id);
-
-        let response = send_fetch(&client, *pool, node, request, has_topic_ids).await;
-        match response.and_then(|frame| parse_end_offsets(&frame, &ids, isolation)) {
+        match fetch_end_offsets(&client, *pool, group, positions).await {
             Ok(ends) => client.shared_long_polls().notify_new_data(group, &ends),
             Err(error) => {
                 tracing::debug!(%error, "shared fetch from node {node} failed; consumers will fetch individually");
@@ -123,6 +105,34 @@ pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
 
         tokio::time::sleep(pause).await;
     }
+}
+
+/// Waits until a broker has records past one of `positions`, or the wait times out, and returns the end offsets.
+async fn fetch_end_offsets(
+    client: &Client,
+    pool: PoolId,
+    (node, isolation): SharedFetchKey,
+    positions: BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+    let targets = fetch_targets(client, positions);
+    let names_by_id = targets
+        .iter()
+        .map(|target| (target.topic_id, Arc::clone(&target.key.topic)))
+        .collect();
+
+    // Only the end offsets of the response are used. The consumers fetch the records themselves.
+    let options = ConsumerOptions {
+        isolation,
+        max_wait: MAX_FETCH_WAIT,
+        max_bytes: 1,
+        partition_bytes: 1,
+        ..ConsumerOptions::default()
+    };
+    let request = fetch_request(&options, &targets);
+    let has_topic_ids = targets.iter().all(FetchTarget::has_topic_id);
+
+    let frame = send_fetch(client, pool, node, request, has_topic_ids).await?;
+    parse_end_offsets(&frame, &names_by_id, isolation)
 }
 
 fn fetch_targets(client: &Client, positions: BTreeMap<TopicPartition, i64>) -> Vec<FetchTarget> {

@@ -359,6 +359,7 @@ impl Membership {
         Ok(())
     }
 
+    /// Encodes the member's topics for JoinGroup. A member with a claim also sends its partitions and generation.
     fn encode_subscription(&self) -> Result<Vec<u8>, Error> {
         let topics = self.options.topics.iter();
         let user_data = self.assignor.user_data();
@@ -411,6 +412,7 @@ impl Membership {
         })
     }
 
+    /// Takes part in one rebalance: sends JoinGroup, assigns the partitions if elected leader, and sends SyncGroup.
     async fn try_join(&mut self) -> Result<Assignment, Error> {
         // Send JoinGroup on this member's dedicated connection. The response arrives only when the rebalance completes,
         // so it would delay other requests on a shared connection.

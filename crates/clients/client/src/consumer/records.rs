@@ -37,6 +37,75 @@ struct AbortedTransaction {
     producer_id: i64,
 }
 
+/// The complete batches at the start of a partition's fetched bytes.
+struct CompleteBatches {
+    size_bytes: usize,
+    /// The offset after the last batch, or the position of the fetch if that is higher.
+    next_offset: i64,
+    /// `None` if no batch reaches past the position of the fetch.
+    last_epoch: Option<ReadEpoch>,
+}
+
+impl CompleteBatches {
+    /// Reads the batch headers up to the first incomplete batch.
+    fn scan(fetched: &FetchedPartition<'_, '_>) -> CompleteBatches {
+        let mut rest = fetched.bytes;
+        let mut next_offset = fetched.position;
+        let mut last_epoch: Option<ReadEpoch> = None;
+
+        while let Ok((batch, after)) = BatchView::parse(rest) {
+            rest = after;
+            // A batch that ends before the position must not move it backward.
+            if batch.header.next_offset().0 <= next_offset {
+                continue;
+            }
+
+            let epoch = batch.header.leader_epoch.0;
+            if last_epoch.is_none_or(|last| last.epoch != epoch) {
+                last_epoch = Some(ReadEpoch {
+                    epoch,
+                    since_offset: next_offset,
+                });
+            }
+            next_offset = batch.header.next_offset().0;
+        }
+
+        CompleteBatches {
+            size_bytes: fetched.bytes.len() - rest.len(),
+            next_offset,
+            last_epoch,
+        }
+    }
+}
+
+/// Tracks which producers are inside an aborted transaction, as a partition's batches are read in order. A producer's
+/// batches are aborted from the first offset of its transaction until its abort marker.
+struct AbortedProducers<'a> {
+    /// The aborted transactions that have not started yet, sorted by first offset.
+    upcoming: &'a [AbortedTransaction],
+    producer_ids: BTreeSet<i64>,
+}
+
+impl AbortedProducers<'_> {
+    /// Enters the aborted transactions that start at or before the end of a batch.
+    fn advance_to(&mut self, header: &BatchHeader) {
+        while let Some((next, rest)) = self.upcoming.split_first()
+            && next.first_offset <= header.last_offset().0
+        {
+            self.producer_ids.insert(next.producer_id);
+            self.upcoming = rest;
+        }
+    }
+
+    fn on_abort_marker(&mut self, header: &BatchHeader) {
+        self.producer_ids.remove(&header.producer_id.0);
+    }
+
+    fn is_aborted(&self, header: &BatchHeader) -> bool {
+        header.is_transactional() && self.producer_ids.contains(&header.producer_id.0)
+    }
+}
+
 /// Fetched records of one partition, in offset order and still in wire format.
 pub struct PartitionRecords {
     /// The topic.
@@ -66,32 +135,11 @@ impl PartitionRecords {
         fetched: &FetchedPartition<'_, '_>,
         options: &ConsumerOptions,
     ) -> Result<PartitionRecords, Error> {
-        let mut rest = fetched.bytes;
-        let mut next_offset = fetched.position;
-        let mut last_epoch: Option<ReadEpoch> = None;
-
-        while let Ok((batch, after)) = BatchView::parse(rest) {
-            rest = after;
-            // A batch that ends before the position must not move it backward.
-            if batch.header.next_offset().0 <= next_offset {
-                continue;
-            }
-
-            let epoch = batch.header.leader_epoch.0;
-            if last_epoch.is_none_or(|last| last.epoch != epoch) {
-                last_epoch = Some(ReadEpoch {
-                    epoch,
-                    since_offset: next_offset,
-                });
-            }
-            next_offset = batch.header.next_offset().0;
-        }
-
-        let complete_len = fetched.bytes.len() - rest.len();
-        if complete_len == 0 && !rest.is_empty() {
+        let complete = CompleteBatches::scan(fetched);
+        if complete.size_bytes == 0 && !fetched.bytes.is_empty() {
             // The response has bytes but no complete batch. Since KIP-74, a broker always returns the first batch in
             // full, so the data must be corrupt.
-            let reason = match BatchHeader::parse(rest) {
+            let reason = match BatchHeader::parse(fetched.bytes) {
                 Ok(_) => "the batch is truncated".to_owned(),
                 Err(error) => error.to_string(),
             };
@@ -99,11 +147,10 @@ impl PartitionRecords {
         }
 
         // The batches borrow from the frame, so the difference of the addresses is their position in it.
-        let body = fetched.frame.body().as_ptr() as usize;
-        let start = if complete_len == 0 {
+        let start = if complete.size_bytes == 0 {
             0
         } else {
-            fetched.bytes.as_ptr() as usize - body
+            fetched.bytes.as_ptr() as usize - fetched.frame.body().as_ptr() as usize
         };
 
         let aborted = match options.isolation {
@@ -116,11 +163,11 @@ impl PartitionRecords {
             partition: fetched.key.partition.0,
             high_watermark: fetched.data.high_watermark,
             discontinuity: None,
-            last_epoch,
+            last_epoch: complete.last_epoch,
             frame: Arc::clone(fetched.frame),
-            range: start..start + complete_len,
+            range: start..start + complete.size_bytes,
             position: fetched.position,
-            next_offset,
+            next_offset: complete.next_offset,
             aborted,
             max_decompressed_bytes: options.max_decompressed_bytes,
             check_crcs: options.check_crcs,
@@ -194,8 +241,10 @@ impl PartitionRecords {
         let key = TopicPartition::new(Arc::clone(&self.topic), self.partition);
         let mut scratch = Vec::new();
         let mut rest = self.bytes();
-        let mut upcoming_aborts = self.aborted.iter().peekable();
-        let mut aborted_producers = BTreeSet::new();
+        let mut aborted = AbortedProducers {
+            upcoming: &self.aborted,
+            producer_ids: BTreeSet::new(),
+        };
 
         while !rest.is_empty() {
             let (batch, after) = BatchView::parse(rest)
@@ -210,19 +259,14 @@ impl PartitionRecords {
                 batch.verify_crc().map_err(damaged)?;
             }
 
-            // A producer's batches are aborted from the first offset of its transaction until its abort marker.
-            while let Some(aborted) =
-                upcoming_aborts.next_if(|aborted| aborted.first_offset <= header.last_offset().0)
-            {
-                aborted_producers.insert(aborted.producer_id);
-            }
+            aborted.advance_to(header);
             if header.is_control() {
                 if is_abort(&batch, &mut scratch, self.max_decompressed_bytes).map_err(damaged)? {
-                    aborted_producers.remove(&header.producer_id.0);
+                    aborted.on_abort_marker(header);
                 }
                 continue;
             }
-            if header.is_transactional() && aborted_producers.contains(&header.producer_id.0) {
+            if aborted.is_aborted(header) {
                 continue;
             }
 

@@ -55,6 +55,8 @@ impl FetchSession {
         request
     }
 
+    /// Builds a request with only the differences from the `previous` targets: the partitions that are new or have
+    /// changed, and those that the session must forget.
     fn incremental_request(
         &self,
         options: &ConsumerOptions,

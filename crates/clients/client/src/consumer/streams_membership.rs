@@ -373,27 +373,28 @@ impl StreamsMembership {
         let not_ready = statuses
             .iter()
             .find(|status| not_ready_codes.contains(&status.status_code));
-        if not_ready.is_none() {
+        let not_ready_time = if not_ready.is_some() {
+            self.topology_not_ready_since
+                .get_or_insert_with(Instant::now)
+                .elapsed()
+        } else {
             self.topology_not_ready_since = None;
-        } else if self.topology_not_ready_since.is_none() {
-            self.topology_not_ready_since = Some(Instant::now());
-        }
+            Duration::ZERO
+        };
 
-        if let Some(status) = statuses
+        let shutdown = statuses
             .iter()
-            .find(|status| status.status_code == SHUTDOWN_APPLICATION)
-        {
+            .find(|status| status.status_code == SHUTDOWN_APPLICATION);
+        if let Some(status) = shutdown {
             return Err(self.status_error(status));
         }
 
-        if let Some(status) = not_ready
-            && let Some(since) = self.topology_not_ready_since
-            && since.elapsed() > self.client.options().api_timeout
-        {
-            return Err(self.status_error(status));
+        match not_ready {
+            Some(status) if not_ready_time > self.client.options().api_timeout => {
+                Err(self.status_error(status))
+            }
+            _ => Ok(()),
         }
-
-        Ok(())
     }
 
     fn status_error(&self, status: &response::Status<'_>) -> Error {

@@ -97,12 +97,7 @@ impl ClassicMember {
 
             // A member that loses partitions rejoins as soon as it has released them, because only another rebalance
             // can give them to their new owners (KIP-429).
-            let standing = if keeps_all {
-                self.await_rebalance().await?
-            } else {
-                Standing::MustRejoin
-            };
-            if standing == Standing::Removed {
+            if keeps_all && self.await_rebalance().await? == Standing::Removed {
                 return Ok(());
             }
 

@@ -200,6 +200,7 @@ impl ConsumerMember {
         }
     }
 
+    /// Sends one heartbeat that reports `owned` at `epoch`, after looking up the coordinator if necessary.
     async fn send(&mut self, epoch: i32, owned: &Partitions) -> Result<Heartbeat, Error> {
         let group = &self.options.group;
 
@@ -237,6 +238,7 @@ impl ConsumerMember {
         Ok(heartbeat)
     }
 
+    /// Builds a heartbeat with all fields set. Every topic of `owned` must have a known ID.
     fn request(&self, epoch: i32, owned: &Partitions) -> ConsumerGroupHeartbeatRequest<'_> {
         let options = &*self.options;
 

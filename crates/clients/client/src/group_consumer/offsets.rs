@@ -4,7 +4,7 @@ use super::handoff::{Handoff, Partitions, SharedHandoff, wait_until};
 use super::options::GroupConsumerOptions;
 use crate::admin::{Admin, CommittedOffset, OffsetToCommit, TopicPartition};
 use crate::client::Client;
-use crate::consumer::Start;
+use crate::consumer::{GroupMetadata, Start};
 use crate::error::Error;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use std::borrow::Cow;
@@ -203,22 +203,33 @@ async fn try_commit(
             result => return result,
         };
 
-        // The member keeps its partitions when a heartbeat raises its epoch (KIP-848) or it rejoins (KIP-429).
-        let has_news = |handoff: &Handoff| handoff.member != member || handoff.has_ended();
-        let is_epoch_stale = error.code() == Some(ErrorCode::StaleMemberEpoch);
-        let is_rejoining = handoff.borrow().is_rejoining;
-
-        let expects_news = is_epoch_stale || is_rejoining || has_news(&handoff.borrow());
-        if !expects_news {
-            return Err(error);
-        }
-
-        let timeout = client.options().api_timeout;
-        let waited = tokio::time::timeout(timeout, wait_until(handoff, has_news)).await;
-        if waited.is_err() {
+        if !wait_for_new_identity(client, handoff, &member, &error).await {
             return Err(error);
         }
     }
+}
+
+/// Waits until the identity of `member`, whose commit failed with `error`, changes or ends. Returns `false` if no such
+/// change is expected, or none happens within the API timeout.
+async fn wait_for_new_identity(
+    client: &Client,
+    handoff: &SharedHandoff,
+    member: &GroupMetadata,
+    error: &Error,
+) -> bool {
+    // The member keeps its partitions when a heartbeat raises its epoch (KIP-848) or it rejoins (KIP-429).
+    let has_changed = |handoff: &Handoff| handoff.member != *member || handoff.has_ended();
+    let is_epoch_stale = error.code() == Some(ErrorCode::StaleMemberEpoch);
+    let is_rejoining = handoff.borrow().is_rejoining;
+
+    let expects_change = is_epoch_stale || is_rejoining || has_changed(&handoff.borrow());
+    if !expects_change {
+        return false;
+    }
+
+    let timeout = client.options().api_timeout;
+    let waited = tokio::time::timeout(timeout, wait_until(handoff, has_changed)).await;
+    waited.is_ok()
 }
 
 /// Requests the IDs of the topics of `partitions`, which must be sorted. Omits topics that do not exist.

@@ -59,13 +59,15 @@ impl RecordBuffer {
                 return Ok(None);
             };
 
-            if let Err(error) = decode(records, &mut self.decoded) {
-                let Some(last_intact) = self.decoded.back() else {
-                    return Err(error);
-                };
-                records.skip_to(last_intact.offset + 1);
-            } else {
-                self.fetched.pop_front();
+            match decode(records, &mut self.decoded) {
+                Ok(()) => {
+                    self.fetched.pop_front();
+                }
+                Err(error) => match self.decoded.back() {
+                    // Return the intact records first. A later call resumes at the corrupt batch, and then fails.
+                    Some(last_intact) => records.skip_to(last_intact.offset + 1),
+                    None => return Err(error),
+                },
             }
         }
 

@@ -167,9 +167,7 @@ impl Accumulator {
         let own_batch_bytes = own_batch.size_after_append(record);
         self.check_record_size(own_batch_bytes)?;
 
-        // An empty buffer takes any record, which could otherwise wait forever.
-        let buffered_bytes = self.ledger.buffered_bytes;
-        if buffered_bytes > 0 && buffered_bytes + own_batch_bytes > self.options.buffer_bytes {
+        if !self.has_buffer_space(own_batch_bytes) {
             return Ok(Append::BufferFull);
         }
 
@@ -200,19 +198,17 @@ impl Accumulator {
         let queue = &mut topic.queues[index];
         let position = queue.count_record();
 
-        if let Some(batch) = queue.open_batch(self.flush_number) {
-            let bytes_before = batch.size();
-
-            if let Some(record_index) = batch.builder.try_append(record, topic.batch_bytes) {
-                self.ledger.buffered_bytes += batch.size() - bytes_before;
-
-                return Ok(Append::Accepted {
-                    delivery: Delivery::new(Arc::clone(&batch.outcome), index as i32, record_index),
-                    should_wake_sender: false,
-                });
-            }
+        if let Some(batch) = queue.open_batch(self.flush_number)
+            && let Some(record_index) =
+                batch.try_append(record, topic.batch_bytes, &mut self.ledger)
+        {
+            return Ok(Append::Accepted {
+                delivery: Delivery::new(Arc::clone(&batch.outcome), index as i32, record_index),
+                should_wake_sender: false,
+            });
         }
 
+        // No open batch has room, so the record starts a new one.
         own_batch.append(record);
         let batch = ProducerBatch::new(own_batch, now, self.flush_number, position);
         let delivery = Delivery::new(Arc::clone(&batch.outcome), index as i32, 0);
@@ -224,6 +220,13 @@ impl Accumulator {
             delivery,
             should_wake_sender: self.advance_wake_time(now, name, index),
         })
+    }
+
+    /// Returns whether `bytes` more fit into the buffer. An empty buffer takes any record, which could otherwise wait
+    /// forever.
+    fn has_buffer_space(&self, bytes: usize) -> bool {
+        let buffered_bytes = self.ledger.buffered_bytes;
+        buffered_bytes == 0 || buffered_bytes + bytes <= self.options.buffer_bytes
     }
 
     fn check_record_size(&self, bytes: usize) -> Result<(), Error> {
@@ -311,6 +314,7 @@ impl Accumulator {
         }
     }
 
+    /// Returns a batch to its queue with the result of its attempt, and applies what that reveals about the topic.
     fn on_batch_result(&mut self, now: Instant, result: BatchResult) {
         let BatchResult {
             sent,

@@ -4,7 +4,7 @@ use super::delivery::{BatchOutcome, Resolution};
 use super::options::FailurePolicy;
 use crate::error::Error;
 use crate::metrics::ProducerMetrics;
-use record::BatchBuilder;
+use record::{BatchBuilder, NewRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -60,6 +60,20 @@ impl ProducerBatch {
     /// Returns the size in bytes before compression.
     pub(super) fn size(&self) -> usize {
         self.builder.uncompressed_size()
+    }
+
+    /// Appends a record unless the batch would exceed `bytes_max`, and counts its memory. Returns its index.
+    pub(super) fn try_append(
+        &mut self,
+        record: &NewRecord<'_>,
+        bytes_max: usize,
+        ledger: &mut Ledger,
+    ) -> Option<i32> {
+        let bytes_before = self.size();
+        let record_index = self.builder.try_append(record, bytes_max)?;
+
+        ledger.buffered_bytes += self.size() - bytes_before;
+        Some(record_index)
     }
 
     /// Replaces a batch by two halves, which keep its sequence numbers if it has any.

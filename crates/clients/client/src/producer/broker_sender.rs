@@ -81,6 +81,7 @@ impl BrokerSender {
         }
     }
 
+    /// Connects to the broker, adds the partitions to the transaction if there is one, and writes a Produce request.
     async fn start_request(&self, batches: &[OutgoingBatch]) -> Result<Started, Error> {
         let Shared {
             client,
@@ -239,6 +240,7 @@ impl<'a> TopicKey<'a> {
     }
 }
 
+/// Pairs each batch with the result and the leader hint that the response has for its partition.
 fn match_results(
     response: &ProduceResponse<'_>,
     version: i16,

@@ -281,6 +281,7 @@ impl PartitionQueue {
         }
     }
 
+    /// Requeues, splits, retries or fails a batch whose request has returned `error`.
     fn on_error(
         &mut self,
         now: Instant,

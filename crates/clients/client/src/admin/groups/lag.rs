@@ -140,7 +140,19 @@ impl Admin {
             }
         }
 
-        for ((topic, partition), lag) in &mut lags {
+        self.refresh_log_starts_of_gaps(&mut lags).await?;
+        Ok(lags)
+    }
+
+    /// Looks up the log start offset again for each partition whose next record is not at its committed offset.
+    ///
+    /// The record at the committed offset is then gone. Either compaction removed it, or the log start offset has just
+    /// moved past it. The current log start offset tells which.
+    async fn refresh_log_starts_of_gaps(
+        &self,
+        lags: &mut BTreeMap<TopicPartition, GroupLag>,
+    ) -> Result<(), Error> {
+        for ((topic, partition), lag) in lags {
             let NextRecord::Available { offset, .. } = lag.next else {
                 continue;
             };
@@ -148,9 +160,6 @@ impl Admin {
                 continue;
             }
 
-            // The first fetched record has a higher offset than the committed offset, so the record at the committed
-            // offset is gone. Either compaction removed it, or the log start offset has just moved past it. Look up the
-            // log start offset again to tell which.
             let (log_start, _) = self
                 .client
                 .list_offset(
@@ -163,7 +172,7 @@ impl Admin {
             *lag = lag.with_log_start(log_start);
         }
 
-        Ok(lags)
+        Ok(())
     }
 
     /// Returns the lag of each partition as far as its log start and end offsets show it, without fetching records.
@@ -286,31 +295,39 @@ impl Admin {
             }
         }
 
-        while !consumer.is_idle() {
-            for records in consumer.poll().await? {
-                let key = (records.topic.to_string(), records.partition);
-                let Some(lag) = lags.get_mut(&key) else {
-                    continue;
+        read_first_records(&mut consumer, lags).await
+    }
+}
+
+/// Polls until each assigned partition has yielded one record, which becomes its lag's next record, or has none.
+async fn read_first_records(
+    consumer: &mut Consumer,
+    lags: &mut BTreeMap<TopicPartition, GroupLag>,
+) -> Result<(), Error> {
+    while !consumer.is_idle() {
+        for records in consumer.poll().await? {
+            let key = (records.topic.to_string(), records.partition);
+            let Some(lag) = lags.get_mut(&key) else {
+                continue;
+            };
+
+            records.for_each(&mut |record| {
+                lag.next = NextRecord::Available {
+                    offset: record.offset.0,
+                    timestamp_ms: record.timestamp.0,
                 };
+                ControlFlow::Break(())
+            })?;
 
-                records.for_each(&mut |record| {
-                    lag.next = NextRecord::Available {
-                        offset: record.offset.0,
-                        timestamp_ms: record.timestamp.0,
-                    };
-                    ControlFlow::Break(())
-                })?;
-
-                // Stop fetching once a record was found or the position has reached the end offset. The second case
-                // occurs if the log was reset between listing the offsets and fetching.
-                let position = consumer.position(&records.topic, records.partition);
-                let is_at_end = position.is_none_or(|position| position >= lag.log_end);
-                if lag.next != NextRecord::CaughtUp || is_at_end {
-                    consumer.unassign(&records.topic, records.partition);
-                }
+            // Stop fetching once a record was found or the position has reached the end offset. The second case
+            // occurs if the log was reset between listing the offsets and fetching.
+            let position = consumer.position(&records.topic, records.partition);
+            let is_at_end = position.is_none_or(|position| position >= lag.log_end);
+            if lag.next != NextRecord::CaughtUp || is_at_end {
+                consumer.unassign(&records.topic, records.partition);
             }
         }
-
-        Ok(())
     }
+
+    Ok(())
 }

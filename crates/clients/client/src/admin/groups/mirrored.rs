@@ -9,7 +9,7 @@ use crate::error::Error;
 use protocol::custom_tagged_fields::MIRRORED_OFFSET_TAG;
 use protocol::messages::offset_commit_request::OffsetCommitRequest;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::offset_fetch_response::{OffsetFetchResponse, OffsetFetchResponseGroup};
 use protocol::mirror::OffsetCommitMode;
 use protocol::wire::UnknownTags;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,29 +54,7 @@ impl Admin {
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
 
-            let Some(group_response) = response.groups.first() else {
-                return Err(Error::empty_response(&context));
-            };
-            let records_origins = group_response
-                .unknown_tags
-                .get(MIRRORED_OFFSET_TAG)
-                .is_some();
-            if group_response.error_code == 0 && !records_origins {
-                return Err(Error::Invalid(format!(
-                    "{context}: broker {node} does not record where offsets came from. Upgrade it"
-                )));
-            }
-
-            let mirrored = mirrored_partitions(group_response);
-            let mut offsets = BTreeMap::new();
-            for (partition, committed) in extract_committed_offsets(&context, response)? {
-                let offset = OffsetWithOrigin {
-                    committed,
-                    is_mirrored: mirrored.contains(&partition),
-                };
-                offsets.insert(partition, offset);
-            }
-            Ok(offsets)
+            offsets_with_origins(&context, node, response)
         };
         self.client.with_retries(&context, attempt).await
     }
@@ -144,4 +122,35 @@ fn mirrored_partitions(group: &OffsetFetchResponseGroup<'_>) -> BTreeSet<TopicPa
         }
     }
     mirrored
+}
+
+/// Extracts the offsets and their origins from the response of coordinator `node`, which must have recorded origins.
+fn offsets_with_origins(
+    context: &str,
+    node: i32,
+    response: OffsetFetchResponse<'_>,
+) -> Result<BTreeMap<TopicPartition, OffsetWithOrigin>, Error> {
+    let Some(group_response) = response.groups.first() else {
+        return Err(Error::empty_response(context));
+    };
+    let records_origins = group_response
+        .unknown_tags
+        .get(MIRRORED_OFFSET_TAG)
+        .is_some();
+    if group_response.error_code == 0 && !records_origins {
+        return Err(Error::Invalid(format!(
+            "{context}: broker {node} does not record where offsets came from. Upgrade it"
+        )));
+    }
+
+    let mirrored = mirrored_partitions(group_response);
+    let mut offsets = BTreeMap::new();
+    for (partition, committed) in extract_committed_offsets(context, response)? {
+        let offset = OffsetWithOrigin {
+            committed,
+            is_mirrored: mirrored.contains(&partition),
+        };
+        offsets.insert(partition, offset);
+    }
+    Ok(offsets)
 }

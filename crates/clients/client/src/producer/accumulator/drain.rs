@@ -69,6 +69,8 @@ impl Accumulator {
         work
     }
 
+    /// Prepares each partition that has batches for a drain: fails those that cannot succeed, starts a new epoch if
+    /// one is needed, and asks for metadata if only a leader is missing.
     fn maintain_queues(&mut self, now: Instant, work: &mut Work) {
         let window = self.window();
 
@@ -80,13 +82,7 @@ impl Accumulator {
                 let context = || format!("cannot produce to {name}-{index}");
 
                 if index >= topic.partition_count {
-                    let reason = "the topic was created again with fewer partitions";
-                    let code = ErrorCode::UnknownTopicOrPartition.code();
-                    queue.fail_queued(
-                        now,
-                        &Error::broker(context(), code, Some(reason)),
-                        &mut self.ledger,
-                    );
+                    fail_removed_partition(now, queue, &mut self.ledger, context());
                 }
 
                 expire_batches(now, queue, &self.options, &mut self.ledger, context);
@@ -173,6 +169,8 @@ impl Accumulator {
         by_leader
     }
 
+    /// Adds a Produce request for a broker to `work`, if the broker has room for one, is not throttled, and one of its
+    /// candidates is due.
     fn fill_request(
         &mut self,
         now: Instant,
@@ -301,6 +299,19 @@ impl Lookup {
     }
 }
 
+/// Fails the queued batches of a partition that its topic no longer has.
+fn fail_removed_partition(
+    now: Instant,
+    queue: &mut PartitionQueue,
+    ledger: &mut Ledger,
+    context: String,
+) {
+    let reason = "the topic was created again with fewer partitions";
+    let code = ErrorCode::UnknownTopicOrPartition.code();
+    queue.fail_queued(now, &Error::broker(context, code, Some(reason)), ledger);
+}
+
+/// Fails the batches whose delivery timeout has passed.
 fn expire_batches(
     now: Instant,
     queue: &mut PartitionQueue,
@@ -322,6 +333,7 @@ fn expire_batches(
     }
 }
 
+/// Moves a partition to new sequence numbers, and fails the batches that this could duplicate.
 fn start_new_epoch(
     now: Instant,
     queue: &mut PartitionQueue,
