@@ -58,6 +58,25 @@ impl QueuedRecord {
         }
     }
 
+    /// Copies a record of `topic`, and returns it with its event time. A record whose timestamp cannot be extracted is
+    /// returned too, so that the error policy applies when its turn comes.
+    fn with_event_time(
+        topology: &Topology,
+        topic: usize,
+        record: &RecordView<'_>,
+    ) -> Result<(QueuedRecord, Timestamp), TaskError> {
+        let mut queued = QueuedRecord::new(record);
+
+        match topology.extract_timestamp(topic, record.value, &queued.headers, record.timestamp) {
+            Ok(event_time) => Ok((queued, event_time)),
+            Err(TaskError::Record(reason)) => {
+                queued.timestamp_error = Some(Box::new(reason));
+                Ok((queued, record.timestamp))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     fn into_dead_letter(
         self,
         topic: String,
@@ -246,43 +265,35 @@ impl ActiveTask {
             return Ok(None);
         };
 
-        let mut first_left_out = None;
-        let mut serde_failure = None;
+        let mut first_left_out = Ok(None);
         records.for_each(&mut |record| {
             if *budget_bytes == 0 {
-                first_left_out = Some(record.offset.0);
+                first_left_out = Ok(Some(record.offset.0));
                 return ControlFlow::Break(());
             }
             *budget_bytes = budget_bytes.saturating_sub(queued_size_bytes(record));
 
-            let mut waiting = QueuedRecord::new(record);
-            let extracted =
-                topology.extract_timestamp(topic, record.value, &waiting.headers, record.timestamp);
-            let time = match extracted {
-                Ok(time) => time,
-                Err(TaskError::Record(reason)) => {
-                    // The record is queued anyway, so that the error policy applies when its turn comes.
-                    waiting.timestamp_error = Some(Box::new(reason));
-                    record.timestamp
+            match QueuedRecord::with_event_time(topology, topic, record) {
+                Ok((queued, event_time)) => {
+                    input.buffered_records += 1;
+                    input.buffered_bytes += queued.bytes.len();
+                    self.queue.add(topic, event_time, queued);
+                    ControlFlow::Continue(())
                 }
                 Err(error) => {
-                    serde_failure = Some(error);
-                    return ControlFlow::Break(());
+                    first_left_out = Err(error);
+                    ControlFlow::Break(())
                 }
-            };
-
-            input.buffered_records += 1;
-            input.buffered_bytes += waiting.bytes.len();
-            self.queue.add(topic, time, waiting);
-            ControlFlow::Continue(())
+            }
         })?;
 
-        if let Some(error) = serde_failure {
-            return Err(self.task_error(error));
+        match first_left_out {
+            Ok(offset) => {
+                input.fetch_position = offset.unwrap_or(records.next_offset());
+                Ok(offset)
+            }
+            Err(error) => Err(self.task_error(error)),
         }
-
-        input.fetch_position = first_left_out.unwrap_or(records.next_offset());
-        Ok(first_left_out)
     }
 
     /// Returns whether the task can choose its next record in timestamp order. This is true when every input partition
@@ -311,7 +322,8 @@ impl ActiveTask {
         self.task.works_in_batches() && self.is_dirty && is_behind
     }
 
-    /// Processes up to `limit` records and returns how many it processed.
+    /// Processes up to `limit` queued records, and returns how many. Stops early if the task must wait for an input, or
+    /// its pending output is full. A record that is skipped counts as processed, and may leave a dead letter.
     pub(crate) fn process(
         &mut self,
         topology: &Topology,
@@ -342,9 +354,12 @@ impl ActiveTask {
             };
             if let Some((reason, kind)) = self.count_skipped_record(failure) {
                 let topic_name = topology.topics()[topic].to_string();
-                let dead_letter =
-                    record.into_dead_letter(topic_name, self.id.partition, reason, kind);
-                self.dead_letters.push(dead_letter);
+                self.dead_letters.push(record.into_dead_letter(
+                    topic_name,
+                    self.id.partition,
+                    reason,
+                    kind,
+                ));
             }
 
             self.advance_input(topic, offset, size_bytes);

@@ -190,21 +190,19 @@ impl App {
             let running_topology = shared.topology.clone();
             let stopping = watch::Sender::new(false);
             let mut work = pin!(run(shared, stopping.clone()));
-            let is_last = tokio::select! {
+            tokio::select! {
                 biased;
                 outcome = &mut work => return outcome,
-                () = &mut stop => true,
-                () = patterns.wait_for_change(&running_topology) => false,
-            };
-
-            if is_last {
-                handle.state_tracker.on_shutdown();
+                () = &mut stop => {
+                    handle.state_tracker.on_shutdown();
+                    stopping.send_replace(true);
+                    return work.await;
+                }
+                () = patterns.wait_for_change(&running_topology) => {}
             }
+
             stopping.send_replace(true);
             work.await?;
-            if is_last {
-                return Ok(());
-            }
 
             handle.state_tracker.on_restart();
             // Flush the stores before restarting. They are normally flushed when they are closed, but a `Handle` may

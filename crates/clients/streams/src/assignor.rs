@@ -212,8 +212,8 @@ fn distribute_tasks<'m>(
         return members;
     }
 
+    // The tasks may not divide evenly, so some members get one more than the fair share.
     let fair_share = tasks.len() / members.len();
-    // The tasks may not divide evenly. This is the number of members that get one extra task.
     let mut extra_tasks = tasks.len() % members.len();
 
     let mut unassigned = Vec::new();
@@ -223,19 +223,15 @@ fn distribute_tasks<'m>(
         } else {
             fair_share
         };
-        let most_up_to_date = members
-            .iter_mut()
-            .filter(|member| member.offset_sum(task).is_some() && member.tasks.len() < task_limit)
-            .min_by_key(|member| (Reverse(member.offset_sum(task)), member.tasks.len()));
-        let Some(member) = most_up_to_date else {
+        let Some(member) = most_up_to_date_member(&mut members, task, task_limit) else {
             unassigned.push(task);
             continue;
         };
 
-        if member.tasks.len() == fair_share {
+        member.tasks.push(task);
+        if member.tasks.len() > fair_share {
             extra_tasks -= 1;
         }
-        member.tasks.push(task);
     }
 
     // These tasks go last, so that they do not fill up a member that has the state of another task.
@@ -248,6 +244,19 @@ fn distribute_tasks<'m>(
     }
 
     members
+}
+
+/// Returns the member with the most state for `task`, among those that have any and have fewer than `task_limit` tasks.
+/// The member with fewer tasks wins a tie.
+fn most_up_to_date_member<'a, 'm>(
+    members: &'a mut [MemberAssignment<'m>],
+    task: TaskId,
+    task_limit: usize,
+) -> Option<&'a mut MemberAssignment<'m>> {
+    members
+        .iter_mut()
+        .filter(|member| member.offset_sum(task).is_some() && member.tasks.len() < task_limit)
+        .min_by_key(|member| (Reverse(member.offset_sum(task)), member.tasks.len()))
 }
 
 /// Assigns a task's standby replicas to processes other than the one that runs the task. Prefers the member with the

@@ -274,6 +274,7 @@ impl StreamsOptions {
         }
     }
 
+    /// Applies one Kafka Streams config. An unknown name is only logged, but an invalid value is an error.
     fn set_config(&mut self, name: &str, value: &str) -> Result<(), Error> {
         let invalid =
             |expected: &str| Error::Invalid(format!("{name} is `{value}`, but must be {expected}"));

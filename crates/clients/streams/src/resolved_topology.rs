@@ -173,6 +173,8 @@ struct PartitionCounts {
 }
 
 impl PartitionCounts {
+    /// Determines the partition count of every topic that a subtopology reads. The user's topics must exist. A
+    /// repartition topic takes its count from the topics that feed it, or that it is joined with.
     fn for_source_topics(
         topology: &Topology,
         subtopologies: &[Subtopology],
@@ -228,27 +230,7 @@ impl PartitionCounts {
         mut unknown: BTreeSet<usize>,
     ) -> Result<(), Error> {
         while !unknown.is_empty() {
-            let mut complete = Vec::new();
-            let mut partial = Vec::new();
-            for &topic in &unknown {
-                let upstream = self.upstream_counts(subtopologies, topic);
-                let Some(&largest) = upstream.iter().flatten().max() else {
-                    continue;
-                };
-                if upstream.contains(&None) {
-                    partial.push((topic, largest));
-                } else {
-                    complete.push((topic, largest));
-                }
-            }
-
-            // A foreign-key join's subscription topic and response topic depend on each other, so neither partition
-            // count can be resolved first. Break the cycle by deriving each count from the topic's other inputs.
-            let derived = if complete.is_empty() {
-                partial
-            } else {
-                complete
-            };
+            let derived = self.derivable_counts(subtopologies, &unknown);
             if derived.is_empty() {
                 let names: Vec<&str> = unknown
                     .iter()
@@ -266,6 +248,35 @@ impl PartitionCounts {
             }
         }
         Ok(())
+    }
+
+    /// Returns the `unknown` topics whose partition count can be derived next, each with that count.
+    fn derivable_counts(
+        &self,
+        subtopologies: &[Subtopology],
+        unknown: &BTreeSet<usize>,
+    ) -> Vec<(usize, i32)> {
+        let mut complete = Vec::new();
+        let mut partial = Vec::new();
+        for &topic in unknown {
+            let upstream = self.upstream_counts(subtopologies, topic);
+            let Some(&largest) = upstream.iter().flatten().max() else {
+                continue;
+            };
+            if upstream.contains(&None) {
+                partial.push((topic, largest));
+            } else {
+                complete.push((topic, largest));
+            }
+        }
+
+        // A foreign-key join's subscription topic and response topic depend on each other, so neither partition
+        // count can be resolved first. Break the cycle by deriving each count from the topic's other inputs.
+        if complete.is_empty() {
+            partial
+        } else {
+            complete
+        }
     }
 
     /// Returns the partition counts of the other topics that the writers of `topic` read, with `None` for each count

@@ -85,24 +85,14 @@ impl SourceTopicIds {
         client: &Client,
         application: &str,
     ) -> Result<(), Error> {
-        let has_same_id = |(name, id): (&String, &Uuid)| {
-            let topic = metadata.topics.get(name);
-            topic.is_some_and(|topic| topic.id == *id)
-        };
-        // A restore gives every topic a new ID, and keeps the group's offsets.
-        let may_be_restored = !original.iter().any(has_same_id);
-
-        // A mirror keeps the IDs of only some topics. One topic that was restored alone is older than the state.
-        let may_be_mirrored = original.keys().all(|name| {
-            let topic = metadata.topics.get(name);
-            topic.is_some_and(|topic| topic.generation() > 0)
-        });
+        let may_be_copy =
+            may_be_restored(original, metadata) || may_be_mirrored(original, metadata);
 
         for (name, id) in original {
             let Err(recreated) = self.check_id(name, *id) else {
                 continue;
             };
-            if !may_be_restored && !may_be_mirrored {
+            if !may_be_copy {
                 return Err(recreated);
             }
 
@@ -189,4 +179,21 @@ pub(crate) fn is_from_new_topic(records: &PartitionRecords) -> bool {
         records.discontinuity,
         Some(Discontinuity::TopicRecreated { .. })
     )
+}
+
+/// Returns whether no topic still has its `original` ID. A restore gives every topic a new ID.
+fn may_be_restored(original: &BTreeMap<String, Uuid>, metadata: &ClusterMetadata) -> bool {
+    original.iter().all(|(name, id)| {
+        let topic = metadata.topics.get(name);
+        topic.is_none_or(|topic| topic.id != *id)
+    })
+}
+
+/// Returns whether all `original` topics are copies. A mirror keeps the IDs of only some topics, and one topic that was
+/// restored alone is older than the state.
+fn may_be_mirrored(original: &BTreeMap<String, Uuid>, metadata: &ClusterMetadata) -> bool {
+    original.keys().all(|name| {
+        let topic = metadata.topics.get(name);
+        topic.is_some_and(|topic| topic.generation() > 0)
+    })
 }

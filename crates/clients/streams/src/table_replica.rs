@@ -124,6 +124,35 @@ impl TableReplica {
         };
         let mut consumer = Consumer::new(client.clone(), options);
 
+        let mut behind = self
+            .assign_partitions(client, &mut consumer, isolation)
+            .await?;
+
+        loop {
+            if behind.is_empty() {
+                self.is_read.send_replace(true);
+            }
+
+            for records in consumer.poll().await.map_err(Error::from_poll)? {
+                self.apply_records(&records)?;
+            }
+
+            behind.retain(|(partition, end)| {
+                consumer
+                    .position(&self.topic, *partition)
+                    .is_some_and(|position| position < *end)
+            });
+        }
+    }
+
+    /// Makes `consumer` read each partition from where its store ends. Returns the partitions that have records left to
+    /// read, each with its end offset.
+    async fn assign_partitions(
+        &self,
+        client: &Client,
+        consumer: &mut Consumer,
+        isolation: Isolation,
+    ) -> Result<Vec<(i32, i64)>, Error> {
         let mut behind = Vec::new();
         for (partition, store) in (0..).zip(&self.partitions) {
             let resume_offset = store.lock().changelog().0;
@@ -142,21 +171,7 @@ impl TableReplica {
             }
         }
 
-        loop {
-            if behind.is_empty() {
-                self.is_read.send_replace(true);
-            }
-
-            for records in consumer.poll().await.map_err(Error::from_poll)? {
-                self.apply_records(&records)?;
-            }
-
-            behind.retain(|(partition, end)| {
-                consumer
-                    .position(&self.topic, *partition)
-                    .is_some_and(|position| position < *end)
-            });
-        }
+        Ok(behind)
     }
 
     /// Waits until the replica has all records that the topic had when replication started.
@@ -269,36 +284,43 @@ impl TableReplica {
     pub fn rows(&self, key: &[u8], more: usize) -> Vec<TableRow> {
         let mut rows = Vec::new();
         for (partition, store) in (0..).zip(&self.partitions) {
-            let store = store.lock();
-
-            if more == 0 {
-                if let Some(bytes) = store.get(key) {
-                    rows.push(StoredRow {
-                        partition,
-                        key: key.to_vec(),
-                        bytes: bytes.into_owned(),
-                    });
-                }
-                continue;
-            }
-
-            for (stored_key, bytes) in store.scan(Bound::Included(key)) {
-                if !stored_key.starts_with(key) {
-                    break;
-                }
-                if stored_key.len() == key.len() + more {
-                    rows.push(StoredRow {
-                        partition,
-                        key: stored_key.into_owned(),
-                        bytes: bytes.into_owned(),
-                    });
-                }
-            }
+            rows.extend(stored_rows(&**store.lock(), partition, key, more));
         }
 
         rows.retain(|row| !self.is_below_log_start(row));
         newest_rows(rows)
     }
+}
+
+/// Returns the rows and deletions of one partition whose key is `key` followed by exactly `suffix_bytes` bytes.
+fn stored_rows(
+    store: &dyn StateStore,
+    partition: i32,
+    key: &[u8],
+    suffix_bytes: usize,
+) -> Vec<StoredRow> {
+    if suffix_bytes == 0 {
+        return Vec::from_iter(store.get(key).map(|bytes| StoredRow {
+            partition,
+            key: key.to_vec(),
+            bytes: bytes.into_owned(),
+        }));
+    }
+
+    let mut rows = Vec::new();
+    for (stored_key, bytes) in store.scan(Bound::Included(key)) {
+        if !stored_key.starts_with(key) {
+            break;
+        }
+        if stored_key.len() == key.len() + suffix_bytes {
+            rows.push(StoredRow {
+                partition,
+                key: stored_key.into_owned(),
+                bytes: bytes.into_owned(),
+            });
+        }
+    }
+    rows
 }
 
 /// A row or a deletion, as a partition's store holds it.
@@ -345,14 +367,15 @@ fn decode_offset(row: &[u8]) -> Option<i64> {
     Some(i64::from_be_bytes(*row.get(8..)?.first_chunk()?))
 }
 
+/// Decodes a row that [`encode_row`] wrote under the lookup key `key`.
 fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
-    let (head, rest) = row.split_at_checked(HEADER_BYTES)?;
-    let timestamp = i64::from_be_bytes(*head.first_chunk()?);
-    let offset = decode_offset(head)?;
-    let length = u32::from_be_bytes(*head[16..].first_chunk()?);
-    let has_headers = head[20] != 0;
+    let (timestamp, rest) = row.split_first_chunk()?;
+    let (offset, rest) = rest.split_first_chunk()?;
+    let (key_length, rest) = rest.split_first_chunk()?;
+    let (headers_flag, rest) = rest.split_first()?;
 
-    let (record_key, value) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+    let key_length = usize::try_from(u32::from_be_bytes(*key_length)).ok()?;
+    let (record_key, value) = rest.split_at_checked(key_length)?;
     let key = if record_key.is_empty() {
         key
     } else {
@@ -360,11 +383,11 @@ fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
     };
     Some(TableRow {
         partition,
-        offset,
-        timestamp,
+        offset: i64::from_be_bytes(*offset),
+        timestamp: i64::from_be_bytes(*timestamp),
         key: key.to_vec(),
         value: value.to_vec(),
-        has_headers,
+        has_headers: *headers_flag != 0,
     })
 }
 

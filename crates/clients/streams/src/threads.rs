@@ -104,6 +104,7 @@ fn start_thread(
         ThreadRole::Background => "streams-global".to_owned(),
     };
 
+    // The guard reports its `end` when it is dropped, so the initial error stands only if the role panics.
     let run = move || {
         let mut exit_guard = ThreadExitGuard {
             exit_tx,

@@ -41,6 +41,7 @@ use membership::ThreadMembership;
 use parking_lot::Mutex;
 use standbys::StandbyTasks;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use streams_dsl::{GlobalStores, TaskError, Topology};
@@ -336,6 +337,8 @@ impl Worker {
         Ok(exit_reason)
     }
 
+    /// Fetches, processes and commits until the group rebalances or the application stops. While the application is
+    /// paused, only sends heartbeats.
     async fn run_poll_loop(
         &mut self,
         stop: &mut watch::Receiver<bool>,
@@ -352,52 +355,78 @@ impl Worker {
             }
             self.flush_stores_if_due();
 
-            if *self.paused_rx.borrow_and_update() {
+            let is_paused = *self.paused_rx.borrow_and_update();
+            let wait = if is_paused {
                 Box::pin(self.commit()).await?;
-                tokio::select! {
-                    biased;
-                    () = wait_for_stop(stop) => return Ok(ExitReason::Stopped),
-                    _ = self.paused_rx.changed() => {}
-                    () = self.membership.sleep_until_due(self.membership.next_heartbeat_at()) => {}
-                }
-                continue;
-            }
-
-            // Processing may have been interrupted to send a heartbeat. Finish the buffered records before fetching
-            // more.
-            let has_work = self.tasks.values().any(|task| task.is_processable());
-            let wake = if has_work {
-                Instant::now()
+                self.wait_while_paused(stop).await
             } else {
-                self.next_wakeup()
+                self.wait_for_records(stop).await?
             };
-            tokio::select! {
-                biased;
-                () = wait_for_stop(stop) => return Ok(ExitReason::Stopped),
-                polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => {
-                    self.enqueue_polled_records(polled.map_err(Error::from_poll)?)?;
-                }
-                polled = self.standbys.poll(), if !self.standbys.is_idle() => {
-                    self.standbys.apply_records(&self.shared, polled?)?;
-                }
-                () = self.membership.sleep_until_due(wake) => {}
+            if let ControlFlow::Break(reason) = wait {
+                return Ok(reason);
             }
 
-            // The application may have been paused during the poll. Its records then stay buffered.
-            if *self.paused_rx.borrow() {
-                continue;
+            // The application may also have been paused during the wait. Its records then stay buffered.
+            if !is_paused && !*self.paused_rx.borrow() {
+                self.process_fetched().await?;
             }
-
-            // The `select!` above is biased, so it never polls the standby tasks while input records keep arriving.
-            // Apply their fetched records here so that they are not starved.
-            Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
-            if let Some(due_at) = self.next_progress_poll()
-                && due_at <= Instant::now()
-            {
-                Box::pin(self.poll_progress()).await?;
-            }
-            Box::pin(self.process_ready()).await?;
         }
+    }
+
+    /// Waits until the pause state changes, a heartbeat is due, or the application stops.
+    async fn wait_while_paused(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> ControlFlow<ExitReason> {
+        let heartbeat_at = self.membership.next_heartbeat_at();
+        tokio::select! {
+            biased;
+            () = wait_for_stop(stop) => ControlFlow::Break(ExitReason::Stopped),
+            _ = self.paused_rx.changed() => ControlFlow::Continue(()),
+            () = self.membership.sleep_until_due(heartbeat_at) => ControlFlow::Continue(()),
+        }
+    }
+
+    /// Waits until records arrive, a timer is due, or the application stops. Input records are queued in their tasks,
+    /// and changelog records are applied to the standby tasks.
+    async fn wait_for_records(
+        &mut self,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<ControlFlow<ExitReason>, Error> {
+        // Processing may have been interrupted to send a heartbeat. Finish the buffered records before fetching
+        // more.
+        let has_work = self.tasks.values().any(|task| task.is_processable());
+        let wake = if has_work {
+            Instant::now()
+        } else {
+            self.next_wakeup()
+        };
+
+        tokio::select! {
+            biased;
+            () = wait_for_stop(stop) => return Ok(ControlFlow::Break(ExitReason::Stopped)),
+            polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => {
+                self.enqueue_polled_records(polled.map_err(Error::from_poll)?)?;
+            }
+            polled = self.standbys.poll(), if !self.standbys.is_idle() => {
+                self.standbys.apply_records(&self.shared, polled?)?;
+            }
+            () = self.membership.sleep_until_due(wake) => {}
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Updates the standby tasks and the event-time progress, and then processes the queued records.
+    async fn process_fetched(&mut self) -> Result<(), Error> {
+        // `wait_for_records` is biased, so it never polls the standby tasks while input records keep arriving. Apply
+        // their fetched records here so that they are not starved.
+        Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
+        if let Some(due_at) = self.next_progress_poll()
+            && due_at <= Instant::now()
+        {
+            Box::pin(self.poll_progress()).await?;
+        }
+        Box::pin(self.process_ready()).await
     }
 
     /// Sends a heartbeat if one is due. Returns whether the thread still owns its tasks.
@@ -428,6 +457,7 @@ impl Worker {
         }
     }
 
+    /// Queues polled records in their tasks. Records beyond the memory budget are left to be fetched again.
     fn enqueue_polled_records(&mut self, polled: Vec<PartitionRecords>) -> Result<(), Error> {
         let layout = &self.shared.resolved_topology;
         // The fetch size limits only compressed bytes.

@@ -63,31 +63,12 @@ impl<S: StateStore + Sync> StateStore for SharedStore<S> {
     }
 
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
-        let mut next_batch_start = Some(from.map(<[u8]>::to_vec));
-        let mut batch_size = FIRST_SCAN_BATCH_ROWS;
-        let mut batch = VecDeque::<Row>::new();
-
-        Box::new(std::iter::from_fn(move || {
-            if batch.is_empty() {
-                let start = next_batch_start.take()?;
-                let store = self.0.read();
-                let rows = store
-                    .scan(start.as_ref().map(|key| &key[..]))
-                    .take(batch_size);
-                batch.extend(rows.map(|(key, value)| (key.into_owned(), value.into_owned())));
-
-                // Only a full batch can be followed by more rows.
-                if batch.len() == batch_size
-                    && let Some((last_key, _)) = batch.back()
-                {
-                    next_batch_start = Some(Bound::Excluded(last_key.clone()));
-                }
-                batch_size = SCAN_BATCH_ROWS;
-            }
-
-            let (key, value) = batch.pop_front()?;
-            Some((Cow::Owned(key), Cow::Owned(value)))
-        }))
+        Box::new(BatchedScan {
+            store: self,
+            next_batch_start: Some(from.map(<[u8]>::to_vec)),
+            batch_size: FIRST_SCAN_BATCH_ROWS,
+            batch: VecDeque::new(),
+        })
     }
 
     fn apply(&mut self, changes: StoreChanges, changelog: Offset) {
@@ -96,5 +77,45 @@ impl<S: StateStore + Sync> StateStore for SharedStore<S> {
 
     fn changelog(&self) -> Offset {
         self.0.read().changelog()
+    }
+}
+
+/// A scan that copies rows in batches, so that it holds the store's lock only while it reads one.
+struct BatchedScan<'a, S> {
+    store: &'a SharedStore<S>,
+    /// `None` once the last batch has been read.
+    next_batch_start: Option<Bound<Vec<u8>>>,
+    batch_size: usize,
+    batch: VecDeque<Row>,
+}
+
+impl<S: StateStore> BatchedScan<'_, S> {
+    fn read_batch(&mut self, start: Bound<&[u8]>) {
+        let store = self.store.read();
+        for (key, value) in store.scan(start).take(self.batch_size) {
+            self.batch.push_back((key.into_owned(), value.into_owned()));
+        }
+
+        // Only a full batch can be followed by more rows.
+        if self.batch.len() == self.batch_size
+            && let Some((last_key, _)) = self.batch.back()
+        {
+            self.next_batch_start = Some(Bound::Excluded(last_key.clone()));
+        }
+        self.batch_size = SCAN_BATCH_ROWS;
+    }
+}
+
+impl<'a, S: StateStore> Iterator for BatchedScan<'a, S> {
+    type Item = (Cow<'a, [u8]>, Cow<'a, [u8]>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.batch.is_empty() {
+            let start = self.next_batch_start.take()?;
+            self.read_batch(start.as_ref().map(Vec::as_slice));
+        }
+
+        let (key, value) = self.batch.pop_front()?;
+        Some((Cow::Owned(key), Cow::Owned(value)))
     }
 }

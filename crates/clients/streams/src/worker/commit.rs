@@ -105,7 +105,9 @@ impl Worker {
             });
             let headers: Vec<Header<'_>> = headers.collect();
             let timestamp = match record.timestamp {
+                // A record without a timestamp, such as that of a buffer's changelog, gets the current time.
                 Timestamp(..0) => now,
+                // The topic may reject a timestamp that is too far ahead.
                 ahead if ahead > now && self.shared.options.accepts_future_timestamps => {
                     Box::pin(self.timestamp_limits.apply(&self.client, topic, ahead, now)).await
                 }
@@ -300,7 +302,7 @@ impl Worker {
         (is_full || has_interval_elapsed) && self.tasks.values().any(|task| task.is_dirty)
     }
 
-    /// Commits all processed records.
+    /// Commits all processed records, first in the cluster and then in the local stores.
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
         let dirty: Vec<TaskId> = self
             .tasks
@@ -318,25 +320,7 @@ impl Worker {
         // After a disk error, results may have been computed from wrong values, and must not be committed.
         self.shared.stores.check_disk_error()?;
 
-        let offsets = self.offsets_to_commit(&dirty);
-        let member = self.membership.metadata(&self.shared);
-        match self.shared.options.guarantee {
-            ProcessingGuarantee::ExactlyOnce => {
-                // A task that has sent no output has not opened a transaction, but its offsets need one.
-                self.begin_txn_if_needed()?;
-                self.producer.commit_offsets(&member, &offsets).await?;
-                self.producer.commit().await?;
-                self.limit_next_txn_if_slow();
-                self.txn_opened_at = None;
-            }
-            ProcessingGuarantee::AtLeastOnce => {
-                // The output must be acknowledged before the offsets are committed, or a crash could lose it.
-                self.producer.flush().await?;
-                Admin::new(self.client.clone())
-                    .commit_member_offsets(&member, &offsets)
-                    .await?;
-            }
-        }
+        self.commit_to_cluster(&dirty).await?;
 
         // The local stores change only now, so they never contain uncommitted data.
         for task in self.tasks.values_mut().filter(|task| task.is_dirty) {
@@ -354,6 +338,31 @@ impl Worker {
         self.last_committed_at = Some(Instant::now());
         // Committing the local state may have flushed a store to disk.
         self.shared.stores.check_disk_error()
+    }
+
+    /// Commits the input offsets of `tasks`, atomically with their output or after it, as the guarantee requires.
+    async fn commit_to_cluster(&mut self, tasks: &[TaskId]) -> Result<(), Error> {
+        let offsets = self.offsets_to_commit(tasks);
+        let member = self.membership.metadata(&self.shared);
+
+        match self.shared.options.guarantee {
+            ProcessingGuarantee::ExactlyOnce => {
+                // A task that has sent no output has not opened a transaction, but its offsets need one.
+                self.begin_txn_if_needed()?;
+                self.producer.commit_offsets(&member, &offsets).await?;
+                self.producer.commit().await?;
+                self.limit_next_txn_if_slow();
+                self.txn_opened_at = None;
+            }
+            ProcessingGuarantee::AtLeastOnce => {
+                // The output must be acknowledged before the offsets are committed, or a crash could lose it.
+                self.producer.flush().await?;
+                Admin::new(self.client.clone())
+                    .commit_member_offsets(&member, &offsets)
+                    .await?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the offsets to commit for the tasks. The metadata of each offset holds the timestamps that the task's

@@ -282,6 +282,7 @@ impl Worker {
         Ok(counts)
     }
 
+    /// Takes a snapshot of the committed offset, committed clocks and end offset of every input partition.
     async fn fetch_progress(&self) -> Result<BTreeMap<InputPartitionId, PartitionProgress>, Error> {
         let topology = &self.shared.topology;
         let counts = self.input_partition_counts().await?;

@@ -35,8 +35,25 @@ pub(super) struct FailureTracker {
     /// Whether a wall-clock punctuation has produced output since the last commit. If so, that output may be the cause
     /// of a failure, so the failure is not blamed on an input record.
     pub(super) has_clock_results: bool,
-    /// For each partition, the offset of the last skipped record and how many records in a row have been skipped.
-    rows: BTreeMap<(usize, i32), (i64, usize)>,
+    /// The latest run of skipped records in each partition, by topic index and partition.
+    failure_runs: BTreeMap<(usize, i32), FailureRun>,
+}
+
+/// Consecutive records of a partition that were all skipped.
+struct FailureRun {
+    last_offset: i64,
+    length: usize,
+}
+
+impl FailureRun {
+    /// Extends the run by the record at `offset`, or starts a new one if that record does not follow the last.
+    fn add(&mut self, offset: i64) {
+        // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
+        // records.
+        let is_consecutive = offset - self.last_offset <= 2;
+        self.length = if is_consecutive { self.length + 1 } else { 1 };
+        self.last_offset = offset;
+    }
 }
 
 impl FailureTracker {
@@ -48,7 +65,7 @@ impl FailureTracker {
             last_uncommitted_record: None,
             max_records_per_commit: usize::MAX,
             has_clock_results: false,
-            rows: BTreeMap::new(),
+            failure_runs: BTreeMap::new(),
         }
     }
 
@@ -161,19 +178,15 @@ impl FailureTracker {
     /// be written.
     fn skip_record(&mut self, position: RecordPosition, error: &Error) -> bool {
         let (topic, partition, offset) = position;
-        let (last_offset, failure_count) =
-            self.rows.entry((topic, partition)).or_insert((offset, 0));
-
-        // Offsets that differ by 2 also count as consecutive, because a transaction marker may lie between the two
-        // records.
-        let is_consecutive = offset - *last_offset <= 2;
-        *failure_count = if is_consecutive {
-            *failure_count + 1
-        } else {
-            1
-        };
-        *last_offset = offset;
-        if *failure_count > MAX_CONSECUTIVE_FAILURES {
+        let run = self
+            .failure_runs
+            .entry((topic, partition))
+            .or_insert(FailureRun {
+                last_offset: offset,
+                length: 0,
+            });
+        run.add(offset);
+        if run.length > MAX_CONSECUTIVE_FAILURES {
             return false;
         }
 

@@ -9,6 +9,7 @@ use crate::stores::{GlobalStore, StoreManager};
 use crate::worker::SharedAppState;
 use client::{
     Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,
+    TopicMetadata,
 };
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -54,18 +55,7 @@ impl GlobalTables {
             let name = &subtopology.stores[0].name;
 
             let described = client.refresh_topic(&topic, false).await?;
-            let partitions: Vec<(&str, i32)> = described
-                .partitions
-                .iter()
-                .map(|metadata| (&*topic, metadata.partition))
-                .collect();
-            let ends = client
-                .list_offsets(&partitions, LATEST_TIMESTAMP, isolation)
-                .await?;
-            let startup_end_offsets: Vec<Offset> = partitions
-                .iter()
-                .map(|partition| Offset(ends[partition]))
-                .collect();
+            let startup_end_offsets = end_offsets(client, &described, isolation).await?;
 
             let store = stores.open_global(name, described.id, &startup_end_offsets)?;
             tables.insert(
@@ -112,7 +102,28 @@ impl GlobalTables {
     }
 }
 
-/// Keeps the global tables up to date, forever.
+/// Returns the end offset of each partition of a topic, in partition order.
+async fn end_offsets(
+    client: &Client,
+    topic: &TopicMetadata,
+    isolation: Isolation,
+) -> Result<Vec<Offset>, Error> {
+    let partitions: Vec<(&str, i32)> = topic
+        .partitions
+        .iter()
+        .map(|metadata| (&*topic.name, metadata.partition))
+        .collect();
+    let ends = client
+        .list_offsets(&partitions, LATEST_TIMESTAMP, isolation)
+        .await?;
+
+    Ok(partitions
+        .iter()
+        .map(|partition| Offset(ends[partition]))
+        .collect())
+}
+
+/// Keeps the global tables up to date, forever. Announces when they have reached the end offsets seen at startup.
 pub(crate) async fn update_global_tables(
     shared: &SharedAppState,
     client: Client,
@@ -123,17 +134,7 @@ pub(crate) async fn update_global_tables(
     };
     let mut consumer = Consumer::new(client, options);
 
-    let mut behind = Vec::new();
-    for table in shared.global_tables.tables.values() {
-        for (partition, end) in (0_i32..).zip(&table.startup_end_offsets) {
-            let start = match table.store.resume_offset(partition.unsigned_abs() as usize) {
-                Offset(offset) if offset > 0 => Start::Offset(offset),
-                _ => Start::Earliest,
-            };
-            consumer.assign(&table.topic, partition, start).await?;
-            behind.push((&table.topic, partition, end.0));
-        }
-    }
+    let mut behind = assign_partitions(&shared.global_tables, &mut consumer).await?;
 
     let mut stores_by_partition = BTreeMap::new();
     loop {
@@ -154,17 +155,35 @@ pub(crate) async fn update_global_tables(
                 )));
             }
 
-            let stores = stores_by_partition
-                .entry(records.partition)
-                .or_insert_with(|| {
-                    let partition = records.partition.unsigned_abs() as usize;
-                    shared
-                        .global_tables
-                        .stores_for_partition(&shared.topology, partition)
-                });
+            let partition = records.partition.unsigned_abs() as usize;
+            let stores = stores_by_partition.entry(partition).or_insert_with(|| {
+                shared
+                    .global_tables
+                    .stores_for_partition(&shared.topology, partition)
+            });
             apply_records(shared, stores, &records)?;
         }
     }
+}
+
+/// Makes `consumer` read each partition from where its store ends. Returns the topic, the partition and its end offset
+/// at startup.
+async fn assign_partitions<'t>(
+    global_tables: &'t GlobalTables,
+    consumer: &mut Consumer,
+) -> Result<Vec<(&'t str, i32, i64)>, Error> {
+    let mut assigned = Vec::new();
+    for table in global_tables.tables.values() {
+        for (partition, end) in (0_i32..).zip(&table.startup_end_offsets) {
+            let start = match table.store.resume_offset(partition.unsigned_abs() as usize) {
+                Offset(offset) if offset > 0 => Start::Offset(offset),
+                _ => Start::Earliest,
+            };
+            consumer.assign(&table.topic, partition, start).await?;
+            assigned.push((&*table.topic, partition, end.0));
+        }
+    }
+    Ok(assigned)
 }
 
 /// Waits for records, retrying while a broker is unavailable.

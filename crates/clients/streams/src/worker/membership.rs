@@ -116,6 +116,8 @@ impl SharedAppState {
         })
     }
 
+    /// Returns a producer with the shared transactional ID if this thread is the group's only member. Returns `None` if
+    /// there are others, or the thread's own join does not show in time.
     async fn try_sole_member_producer(
         &self,
         client: &Client,
@@ -305,18 +307,8 @@ impl Worker {
                 () = wait_for_stop(stop) => return Ok(None),
             }
         }
-        if let Some(join) = self.membership.background_join.take() {
-            let (membership, joined) = join.finish().await?;
-            self.membership.membership = membership;
-            // The thread may have been using the sole member's transactional ID, which is fenced when the assigned
-            // tasks are opened.
-            self.renew_producer().await?;
-
-            match joined {
-                // `join_group` below waits for the incompatible members to leave.
-                Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {}
-                joined => return Ok(Some(ThreadAssignment::Assigned(joined?))),
-            }
+        if let Some(assignment) = self.finish_background_join().await? {
+            return Ok(Some(ThreadAssignment::Assigned(assignment)));
         }
 
         let assignor = self.shared.assignor()?;
@@ -325,6 +317,27 @@ impl Worker {
             biased;
             assignment = self.join_group() => assignment.map(Some),
             () = wait_for_stop(stop) => Ok(None),
+        }
+    }
+
+    /// Takes the membership back from the background join, if there is one, and returns its assignment. Returns `None`
+    /// if the thread has yet to join.
+    async fn finish_background_join(&mut self) -> Result<Option<Assignment>, Error> {
+        let Some(join) = self.membership.background_join.take() else {
+            return Ok(None);
+        };
+
+        let (membership, joined) = join.finish().await?;
+        self.membership.membership = membership;
+        // The thread may have been using the sole member's transactional ID, which is fenced when the assigned
+        // tasks are opened.
+        self.renew_producer().await?;
+
+        match joined {
+            Ok(assignment) => Ok(Some(assignment)),
+            // `join_group` waits for the incompatible members to leave.
+            Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => Ok(None),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -385,6 +398,7 @@ struct BackgroundJoin {
 }
 
 impl BackgroundJoin {
+    /// Joins the group in a background task, which leaves the group instead if it is canceled first.
     fn start(mut membership: Membership) -> BackgroundJoin {
         let (responded_tx, responded_rx) = watch::channel(false);
         let cancel = Arc::new(Notify::new());

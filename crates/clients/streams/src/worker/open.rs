@@ -25,20 +25,18 @@ impl Worker {
         &mut self,
         assignment: &ThreadAssignment,
     ) -> Result<(), Error> {
+        // A thread with all tasks is the sole member, so it would fence its own producer.
+        if !matches!(assignment, ThreadAssignment::All) {
+            self.fence_sole_member().await?;
+        }
+
         let (tasks, standbys) = match assignment {
-            // This thread is the sole member, so `fence_sole_member` would fence its own producer.
             ThreadAssignment::All => (self.shared.resolved_topology.all_tasks(), BTreeSet::new()),
-            ThreadAssignment::Tasks { active, standbys } => {
-                self.fence_sole_member().await?;
-                (active.clone(), standbys.clone())
-            }
-            ThreadAssignment::Assigned(assigned) => {
-                self.fence_sole_member().await?;
-                (
-                    self.assigned_tasks(assigned)?,
-                    assignor::decode_standby_tasks(&assigned.user_data),
-                )
-            }
+            ThreadAssignment::Tasks { active, standbys } => (active.clone(), standbys.clone()),
+            ThreadAssignment::Assigned(assigned) => (
+                self.assigned_tasks(assigned)?,
+                assignor::decode_standby_tasks(&assigned.user_data),
+            ),
         };
         self.shared
             .resolved_topology
@@ -59,6 +57,7 @@ impl Worker {
         }
 
         for id in standbys {
+            // A standby task reads no input, so it has neither clocks nor input partitions.
             let task = self.open_task(id, &[], Vec::new(), &ends)?;
             self.standbys.add(&self.shared, task).await?;
         }

@@ -73,6 +73,7 @@ pub(crate) async fn serve_remote_queries(
     }
 }
 
+/// Writes the `unsent` queries to the query topic, and handles the queries and responses that it reads there.
 async fn serve_until_error(
     shared: &SharedAppState,
     unsent: &mut mpsc::Receiver<RemoteQuery>,
@@ -93,19 +94,7 @@ async fn serve_until_error(
     let mut consumer = Consumer::new(client.clone(), options);
     let start_offset = consumer.assign(&topic, 0, Start::Latest).await?;
 
-    // The sequence number restarts at 0 with each call. The start offset keeps a late response to an earlier
-    // query from matching a new one.
-    let id_prefix = [
-        &shared.state_dir.process_id().to_bytes()[..],
-        &start_offset.to_be_bytes(),
-    ]
-    .concat();
-    let mut exchange = QueryExchange {
-        id_prefix,
-        sequence: 0,
-        waiting: BTreeMap::new(),
-        to_send: Vec::new(),
-    };
+    let mut exchange = QueryExchange::new(shared, start_offset);
 
     loop {
         tokio::select! {
@@ -137,6 +126,24 @@ struct QueryExchange {
 }
 
 impl QueryExchange {
+    /// Creates the exchange of a consumer that reads the query topic from `start_offset`.
+    fn new(shared: &SharedAppState, start_offset: i64) -> QueryExchange {
+        // The sequence number restarts at 0 with each exchange. The start offset keeps a late response to an earlier
+        // query from matching a new one.
+        let id_prefix = [
+            &shared.state_dir.process_id().to_bytes()[..],
+            &start_offset.to_be_bytes(),
+        ]
+        .concat();
+
+        QueryExchange {
+            id_prefix,
+            sequence: 0,
+            waiting: BTreeMap::new(),
+            to_send: Vec::new(),
+        }
+    }
+
     /// Queues a query for sending, or drops it if too many are waiting for a response.
     fn start_query(&mut self, query: RemoteQuery) {
         self.sequence += 1;

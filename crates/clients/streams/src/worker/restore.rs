@@ -2,7 +2,7 @@
 //! was opened.
 
 use super::{ActiveTasks, SharedAppState, Worker, wait_for_stop};
-use crate::active_task::copy_headers;
+use crate::active_task::{ActiveTask, copy_headers};
 use crate::error::Error;
 use crate::task_id::TaskId;
 use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
@@ -63,6 +63,7 @@ impl Worker {
         Ok(true)
     }
 
+    /// Makes `consumer` read each changelog that is ahead of its store, and returns their end offsets.
     async fn changelogs_to_restore(
         &self,
         consumer: &mut Consumer,
@@ -130,30 +131,41 @@ pub(super) fn apply_changelog_records(
             continue;
         };
 
-        let mut outcome = Ok(());
-        records.for_each(&mut |record| {
-            let input = InputRecord {
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key,
-                value: record.value,
-                headers: &copy_headers(record),
-            };
-            count += 1;
-            outcome = task.task.restore(changelog, input);
-            if outcome.is_ok() {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        })?;
-        outcome.map_err(|error| task.task_error(error))?;
-
-        task.changelog_end_offsets
-            .insert(changelog, Offset(records.next_offset()));
-        task.commit_local_state();
+        count += restore_store(task, changelog, &records)?;
     }
 
     shared.counters.restored.add(count);
+    Ok(count)
+}
+
+/// Applies records of `changelog` to a task's store and commits the store. Returns the number of records.
+fn restore_store(
+    task: &mut ActiveTask,
+    changelog: usize,
+    records: &PartitionRecords,
+) -> Result<u64, Error> {
+    let mut count = 0;
+    let mut outcome = Ok(());
+    records.for_each(&mut |record| {
+        let input = InputRecord {
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key,
+            value: record.value,
+            headers: &copy_headers(record),
+        };
+        count += 1;
+        outcome = task.task.restore(changelog, input);
+        if outcome.is_ok() {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    })?;
+    outcome.map_err(|error| task.task_error(error))?;
+
+    task.changelog_end_offsets
+        .insert(changelog, Offset(records.next_offset()));
+    task.commit_local_state();
     Ok(count)
 }

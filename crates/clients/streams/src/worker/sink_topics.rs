@@ -38,21 +38,12 @@ impl SinkTopics {
             return Ok(Some(cached.partition_count));
         }
 
-        // With ACLs, a broker does not reveal whether a name that a record has made up exists.
-        let is_missing = |error: &client::Error| match error.code() {
-            Some(ErrorCode::UnknownTopicOrPartition) => true,
-            Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidTopicException) => {
-                topic.is_dynamic
-            }
-            _ => false,
-        };
-
         // If records choose their topics, auto-creation would let the input decide how many there are.
         let may_create = !shared.topology.has_dynamic_sink();
         let metadata = match client.refresh_topic(&topic.name, may_create).await {
             Ok(metadata) if metadata.internal => return Ok(None),
             Ok(metadata) => metadata,
-            Err(error) if is_missing(&error) => return Ok(None),
+            Err(error) if is_missing(topic, &error) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         let partition_count = i32::try_from(metadata.partitions.len())
@@ -103,5 +94,17 @@ impl Worker {
             let routed = task.task.route_output(|topic| counts[topic]);
             routed.map_err(|error| task.task_error(error))
         })
+    }
+}
+
+/// Returns whether `error`, which a lookup of `topic` returned, means that the topic does not exist.
+fn is_missing(topic: &SinkTopic, error: &client::Error) -> bool {
+    match error.code() {
+        Some(ErrorCode::UnknownTopicOrPartition) => true,
+        // With ACLs, a broker does not reveal whether a name that a record has made up exists.
+        Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidTopicException) => {
+            topic.is_dynamic
+        }
+        _ => false,
     }
 }

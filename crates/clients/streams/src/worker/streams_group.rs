@@ -58,6 +58,7 @@ impl Worker {
         }))
     }
 
+    /// Joins the streams group, reporting how much state this process has stored for each task.
     async fn request_assignment(&mut self) -> Result<StreamsAssignment, Error> {
         let mut stored: BTreeMap<StreamsTask, i64> = BTreeMap::new();
         for (task, offset_sum) in self.shared.stores.task_offset_sums()? {
@@ -185,6 +186,8 @@ impl TopologyDescriber<'_> {
         }
     }
 
+    /// Describes a subtopology for the coordinator. A co-partition group refers to its topics by their indexes in the
+    /// two lists of source topics.
     fn describe_subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
         let (internal, external): (Vec<usize>, Vec<usize>) = self
             .sorted_by_name(part.sources.iter().copied())

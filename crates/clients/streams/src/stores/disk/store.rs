@@ -201,23 +201,15 @@ impl DiskStore {
             .is_ok()
     }
 
+    /// Writes the unflushed changes and the changelog offsets to disk in one ingestion, and compacts the store if it
+    /// has too many files.
     fn ingest_unflushed(&self) -> fjall::Result<()> {
         if !self.try_claim(self.applied_bytes as u64) {
             let reason = "its disk is nearly full; free some space";
             return Err(std::io::Error::new(std::io::ErrorKind::StorageFull, reason).into());
         }
 
-        // Skip deletions of keys that exceed the maximum key length. Such a key can never have been written to disk, so
-        // it needs no tombstone.
-        let must_be_written = |(key, value): &(&[u8], Option<_>)| {
-            *key >= &self.deleted_below[..] && (value.is_some() || key.len() <= KEY_BYTES_MAX)
-        };
-        let mut changes: Vec<_> = self
-            .unflushed_changes
-            .iter()
-            .filter(must_be_written)
-            .collect();
-        changes.sort_unstable_by_key(|(key, _)| *key);
+        let changes = self.changes_to_write();
 
         // Ingestion needs ascending keys. The deleted range sorts before the changes, and the progress row after
         // them.
@@ -247,6 +239,22 @@ impl DiskStore {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns the unflushed changes that must reach the disk, in key order.
+    fn changes_to_write(&self) -> Vec<(&[u8], Option<&[u8]>)> {
+        let mut changes = Vec::new();
+        for (key, value) in self.unflushed_changes.iter() {
+            let is_in_deleted_range = key < &self.deleted_below[..];
+            // A key that exceeds the maximum length can never have been written to disk, so it needs no tombstone.
+            let is_needless_tombstone = value.is_none() && key.len() > KEY_BYTES_MAX;
+            if !is_in_deleted_range && !is_needless_tombstone {
+                changes.push((key, value));
+            }
+        }
+
+        changes.sort_unstable_by_key(|(key, _)| *key);
+        changes
     }
 
     fn count_memory(&mut self) {
@@ -310,6 +318,7 @@ impl StateStore for DiskStore {
         written.flatten().map(|value| Cow::Owned(value.to_vec()))
     }
 
+    /// Iterates over the rows on disk with the unflushed changes applied, skipping the deleted range.
     fn scan<'a>(&'a self, from: Bound<&[u8]>) -> RowIter<'a> {
         let deleted_below = &self.deleted_below[..];
         let (from, first_key) = match from {
