@@ -155,11 +155,7 @@ impl ProgressTracker {
         let subtopologies = topology.subtopologies();
         let upstream = topology.upstream_subtopologies();
 
-        // Subtopologies in a cycle would wait for each other forever, so such writers are left out.
-        let mut writers = topology.direct_writers();
-        for (id, writers) in writers.iter_mut().enumerate() {
-            writers.retain(|&writer| !upstream[writer].contains(&id));
-        }
+        let writers = writers_outside_cycles(topology, &upstream);
 
         // A subtopology has everything upstream that its remaining writers have, and itself in addition. Sorting
         // by that count therefore puts it after them.
@@ -374,6 +370,16 @@ fn timed_partition_count(
 
     let timed_topics = subtopology.sources.iter().copied().filter(is_timed);
     timed_topics.map(partition_count).sum()
+}
+
+/// Returns the subtopologies that write to each one, except those that are also downstream of it. Subtopologies in a
+/// cycle would wait for each other forever.
+fn writers_outside_cycles(topology: &Topology, upstream: &[BTreeSet<usize>]) -> Vec<Vec<usize>> {
+    let mut writers = topology.direct_writers();
+    for (id, writers) in writers.iter_mut().enumerate() {
+        writers.retain(|&writer| !upstream[writer].contains(&id));
+    }
+    writers
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 use crate::datum::{Datum, DeserializationError, encode_datum};
 use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::state::{SegmentedStore, row_time, split_row_key, without_timestamp};
-use crate::store::{Row, StateStore};
+use crate::store::{Row, RowIter, StateStore};
 use crate::topology::Topology;
 use crate::window::Windowed;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
@@ -109,11 +109,7 @@ impl<'t> QueryableStore<'t> {
         let start = start.as_ref().map(Vec::as_slice);
         let end = keys.end_bound().map(encode_datum);
         let end = end.as_ref().map(Vec::as_slice);
-        let is_before_end = |key: &[u8]| match end {
-            Bound::Included(end) => key <= end,
-            Bound::Excluded(end) => key < end,
-            Bound::Unbounded => true,
-        };
+        let is_in_range = |key: &[u8]| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), key);
 
         // One row beyond the limit shows that there are more.
         let rows_max = limit.saturating_add(1);
@@ -121,13 +117,12 @@ impl<'t> QueryableStore<'t> {
         for partition in partitions {
             let matching = partition
                 .scan(start)
-                .take_while(|(key, _)| is_before_end(key));
-            rows.extend(
-                matching
-                    .take(rows_max)
-                    .map(|(key, value)| (key.into_owned(), value.into_owned())),
-            );
+                .take_while(|(key, _)| is_in_range(key));
+            for (key, value) in matching.take(rows_max) {
+                rows.push((key.into_owned(), value.into_owned()));
+            }
 
+            // Keep only the lowest keys so far, so that memory does not grow with the number of partitions.
             rows.sort_by(|(left_key, _), (right_key, _)| left_key.cmp(right_key));
             rows.truncate(rows_max);
         }
@@ -220,40 +215,69 @@ impl<'t> QueryableStore<'t> {
 /// Iterates over the rows of `key` whose timestamps are in `times_ms`, in time order.
 ///
 /// The rows of a key are adjacent only within a segment, so this seeks again in each segment that has any rows.
-fn rows_of_key(
-    store: &dyn StateStore,
+fn rows_of_key<'a>(
+    store: &'a dyn StateStore,
     segments: SegmentedStore,
-    key: &[u8],
+    key: &'a [u8],
     times_ms: RangeInclusive<i64>,
-) -> impl Iterator<Item = Row> {
-    let seek = move |time_ms| store.scan(Bound::Included(&segments.row_key(key, time_ms, &[])));
-
+) -> KeyScan<'a> {
     let first_ms = (*times_ms.start()).max(0);
-    let last_ms = *times_ms.end();
-    let mut segment = segments.segment_of(first_ms);
-    let mut rows = seek(first_ms);
 
-    std::iter::from_fn(move || {
-        while segments.segment_start(segment) <= last_ms {
-            let (row, value) = rows.next()?;
+    KeyScan {
+        store,
+        segments,
+        key,
+        last_ms: *times_ms.end(),
+        segment: segments.segment_of(first_ms),
+        rows: store.scan(Bound::Included(&segments.row_key(key, first_ms, &[]))),
+    }
+}
+
+/// A scan over the rows of one key in a segmented store.
+struct KeyScan<'a> {
+    store: &'a dyn StateStore,
+    segments: SegmentedStore,
+    key: &'a [u8],
+    /// The highest timestamp to return.
+    last_ms: i64,
+    /// The segment in which `rows` was positioned at the key.
+    segment: i64,
+    rows: RowIter<'a>,
+}
+
+impl KeyScan<'_> {
+    /// Continues at the key's first row in `segment`, or at the row that follows where it would be.
+    fn seek(&mut self, segment: i64) {
+        let first_row = self
+            .segments
+            .row_key(self.key, self.segments.segment_start(segment), &[]);
+        self.segment = segment;
+        self.rows = self.store.scan(Bound::Included(&first_row));
+    }
+}
+
+impl Iterator for KeyScan<'_> {
+    type Item = Row;
+
+    fn next(&mut self) -> Option<Row> {
+        while self.segments.segment_start(self.segment) <= self.last_ms {
+            let (row, value) = self.rows.next()?;
             let (row_key, time_ms, _) = split_row_key(&row);
+            let row_segment = self.segments.segment_of(time_ms);
 
-            let row_segment = segments.segment_of(time_ms);
-            if row_segment == segment && row_key == key {
-                if time_ms > last_ms {
-                    return None;
-                }
+            if row_segment != self.segment || row_key != self.key {
+                // The key has no more rows in this segment. If the scan has already reached a later segment, those in
+                // between are empty.
+                self.seek(row_segment.max(self.segment + 1));
+            } else if time_ms <= self.last_ms {
                 return Some((row.into_owned(), value.into_owned()));
+            } else {
+                break;
             }
-
-            // The key has no more rows in this segment. If the scan has already reached a later segment, those in
-            // between are empty.
-            segment = row_segment.max(segment + 1);
-            rows = seek(segments.segment_start(segment));
         }
 
         None
-    })
+    }
 }
 
 fn session_start_ms(row: &[u8]) -> i64 {

@@ -111,6 +111,7 @@ impl RowMap {
             return;
         }
 
+        // The value has outgrown its space, so the row moves to the end of the buffer.
         set_value_length(buffer, *start, MOVED_ROW_MARKER);
         *unused_bytes += row_end(buffer, *start) - *start;
         *start = append_row(buffer, key, parts);

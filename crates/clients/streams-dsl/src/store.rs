@@ -132,6 +132,8 @@ pub fn overlay<'a, R: Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>>(
     let mut changed_rows = changes.range(from).peekable();
 
     std::iter::from_fn(move || {
+        // Each call returns the next old row that is unchanged, unless a changed row sorts before it. `changed_rows`
+        // omits deletions.
         while let Some((old_key, _)) = old_rows.peek() {
             if let Some((changed_key, _)) = changed_rows.peek()
                 && *changed_key < old_key.as_ref()

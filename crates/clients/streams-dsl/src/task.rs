@@ -15,7 +15,7 @@ use crate::runtime::context::{
     Punctuation, PunctuationType, RecordOrigin, STREAM_TIME, TaskContext, TypeErasedOperator,
 };
 use crate::runtime::event_time::{OperatorTime, is_future};
-use crate::runtime::graph::{NodeRole, PunctuatedNode};
+use crate::runtime::graph::NodeRole;
 use crate::runtime::source::{InputRecord, SourceOperator};
 use crate::store::{StateStore, TransactionalStore};
 use crate::window::TIMESTAMP_MAX;
@@ -213,6 +213,7 @@ impl Task {
         self.run_operators(globals, topic, incoming, now)
     }
 
+    /// Passes a record through the subtopology, advances the clocks by it, and runs the punctuations that become due.
     fn run_operators(
         &mut self,
         globals: &GlobalStores,
@@ -312,14 +313,14 @@ impl Task {
         time_type: PunctuationType,
         now: Timestamp,
     ) -> Option<usize> {
-        let mut earliest: Option<(i64, &PunctuatedNode)> = None;
-        for scheduled in self.topology.schedules.iter() {
-            if scheduled.schedule.time_type != time_type
-                || self.topology.subtopology_of(scheduled.node) != self.subtopology
-            {
-                continue;
-            }
+        let topology = &self.topology;
+        let schedules = topology.schedules.iter().filter(|scheduled| {
+            scheduled.schedule.time_type == time_type
+                && topology.subtopology_of(scheduled.node) == self.subtopology
+        });
 
+        // The clock `next` of each schedule holds the time at which it is due, and is negative until its first use.
+        for scheduled in schedules.clone() {
             let due_ms = &mut self.operator_clocks[scheduled.next];
             if *due_ms < 0 {
                 // As in Kafka Streams, stream-time schedules start at 0 and wall-clock schedules start now.
@@ -328,19 +329,18 @@ impl Task {
                     PunctuationType::WallClockTime => now.0 + scheduled.schedule.interval_ms,
                 };
             }
-
-            let is_earliest = earliest.is_none_or(|(earliest_ms, _)| *due_ms < earliest_ms);
-            if *due_ms <= now.0 && is_earliest {
-                earliest = Some((*due_ms, scheduled));
-            }
         }
 
-        let (due_ms, scheduled) = earliest?;
-        let interval_ms = scheduled.schedule.interval_ms;
-        let missed_intervals = (now.0 - due_ms) / interval_ms;
-        self.operator_clocks[scheduled.next] = due_ms + (missed_intervals + 1) * interval_ms;
+        let earliest = schedules.min_by_key(|scheduled| self.operator_clocks[scheduled.next])?;
+        let due_ms = &mut self.operator_clocks[earliest.next];
+        if *due_ms > now.0 {
+            return None;
+        }
 
-        Some(scheduled.node)
+        let interval_ms = earliest.schedule.interval_ms;
+        let missed_intervals = (now.0 - *due_ms) / interval_ms;
+        *due_ms += (missed_intervals + 1) * interval_ms;
+        Some(earliest.node)
     }
 
     fn processing_context<'t>(

@@ -275,6 +275,7 @@ impl Topology {
         (0..count).map(|id| self.build_subtopology(id)).collect()
     }
 
+    /// Collects the topics and stores of the nodes in subtopology `id`.
     fn build_subtopology(&self, id: usize) -> Subtopology {
         let mut sources = Vec::new();
         let mut sinks = Vec::new();

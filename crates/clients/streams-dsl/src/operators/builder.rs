@@ -160,14 +160,15 @@ impl StreamsBuilder {
             keys.clone(),
         );
 
-        // A source topic is assumed to be partitioned by its keys, so no repartitioning is required.
+        // A source topic is assumed to be partitioned by its keys.
+        let repartition_required = false;
         KStream::new(
             &self.graph,
             operator,
             name.clone(),
             BTreeSet::from([name]),
             keys,
-            false,
+            repartition_required,
         )
     }
 
@@ -233,6 +234,7 @@ impl StreamsBuilder {
         self.read_table(topic, SourceTableStore::Versions(rows), true)
     }
 
+    /// Adds the source and the table node that read `topic` into `table_store`.
     fn read_table<K: Datum, V: Datum>(
         &self,
         topic: &str,

@@ -78,9 +78,9 @@ impl<K: Key, A: Datum> KTable<K, A> {
         kind: JoinKind,
         join: Joiner<A, B, R>,
     ) -> KTable<K, R> {
-        other.table.enable_old_values(true);
+        other.table.require_old_values();
         // A left row needs its old value to unsubscribe from its previous foreign key.
-        self.table.enable_old_values(true);
+        self.table.require_old_values();
 
         let mut graph = self.graph.borrow_mut();
         let names = ForeignKeyJoinNames::new(&mut graph, self.explicit_name.as_deref());
@@ -176,28 +176,20 @@ impl<K: Key, A: Datum> KTable<K, A> {
         extract_foreign_key: ForeignKeyExtractor<K, A, F>,
         kind: JoinKind,
     ) -> usize {
-        let name = names.send.clone();
-        let left_key_codec = self.keys.clone();
-        let sender_keys = keys.clone();
-        let sender = graph.add_operator(
-            &[self.operator_index],
-            &name.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                let parents = writer.parent_names();
-                let skip_out_of_order = writer.is_versioned(&parents[0]);
-                writer.add_processor(&name, &parents, &[], move |next| {
-                    TypeErasedOperator::from_change_operator(SubscriptionSender {
-                        left_key_codec: left_key_codec.clone(),
-                        keys: sender_keys.clone(),
-                        extract_foreign_key: extract_foreign_key.clone(),
-                        kind,
-                        skip_out_of_order,
-                        next: RecordForwarder::new(next),
-                    })
-                });
-            },
-        );
+        let sender = graph.add_table_processor(self.operator_index, &names.send, &[], {
+            let left_key_codec = self.keys.clone();
+            let keys = keys.clone();
+            move |next, is_versioned| {
+                TypeErasedOperator::from_change_operator(SubscriptionSender {
+                    left_key_codec: left_key_codec.clone(),
+                    keys: keys.clone(),
+                    extract_foreign_key: extract_foreign_key.clone(),
+                    kind,
+                    skip_out_of_order: is_versioned,
+                    next: RecordForwarder::new(next),
+                })
+            }
+        });
 
         let sink_keys = keys.clone();
         let sink = graph.add_sink(&[sender], &names.subscription_sink, topic, move |_| {
@@ -430,6 +422,8 @@ struct SubscriptionSender<K, A, F> {
 }
 
 impl<K: 'static, A: Datum, F: Datum> ChangeOperator<K, A> for SubscriptionSender<K, A, F> {
+    /// Turns a change of a left row into up to two subscription records: one for its old foreign key, then one for its
+    /// new one.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -685,6 +679,7 @@ struct SubscriptionResponder<K, F, B> {
 }
 
 impl<K: Key, F: Datum, B: Datum> RecordOperator<F, Vec<u8>> for SubscriptionResponder<K, F, B> {
+    /// Responds to a subscription with the current right row, if its instruction asks for a response.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -736,30 +731,26 @@ fn add_change_notifier<K: Key, F: Datum, B: Datum>(
     subscriptions: &SubscriptionStore<K, F>,
     other: &KTable<F, B>,
 ) -> usize {
-    let name = names.change_notifier.clone();
     let store = subscriptions.clone();
+    let factory = move |next: &[usize], is_versioned: bool| {
+        let store = store.clone();
+        let next = RecordForwarder::new(next);
+        change_operator(move |context, change: Change<'_, F, B>| {
+            // An out-of-order update of a versioned table does not change its latest row (KIP-914).
+            if is_versioned && !change.is_latest {
+                context.drop_record();
+                return Ok(());
+            }
+            store.notify_subscribers(context, change, &next)
+        })
+    };
 
-    graph.add_operator(
-        &[other.operator_index],
-        &name.clone(),
-        OperatorProperties::default(),
-        move |writer| {
-            let parents = writer.parent_names();
-            let skip_out_of_order = writer.is_versioned(&parents[0]);
-
-            writer.add_processor(&name, &parents, &[store.rows.store], move |next| {
-                let store = store.clone();
-                let next = RecordForwarder::new(next);
-                change_operator(move |context, change: Change<'_, F, B>| {
-                    // An out-of-order update of a versioned table does not change its latest row (KIP-914).
-                    if skip_out_of_order && !change.is_latest {
-                        context.drop_record();
-                        return Ok(());
-                    }
-                    store.notify_subscribers(context, change, &next)
-                })
-            });
-        },
+    let stores = [subscriptions.rows.store];
+    graph.add_table_processor(
+        other.operator_index,
+        &names.change_notifier,
+        &stores,
+        factory,
     )
 }
 
@@ -844,6 +835,7 @@ struct ResponseResolver<K, A, B, R> {
 impl<K: 'static, A: Datum, B: Datum, R: Datum> RecordOperator<K, Vec<u8>>
     for ResponseResolver<K, A, B, R>
 {
+    /// Joins a response with the current left row, and forwards the result or a tombstone. Drops a stale response.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,

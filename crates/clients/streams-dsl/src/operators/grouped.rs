@@ -306,6 +306,7 @@ impl<K: Key, V: Value, A: Datum> StreamAggregate<K, V, A> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for StreamAggregate<K, V, A> {
+    /// Adds an event to its key's aggregate, and emits the change. Drops an event with a null key or value.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -358,6 +359,7 @@ pub struct KGroupedTable<K, V> {
 }
 
 impl<K: Datum, V: Datum> KGroupedTable<K, V> {
+    /// Adds the operator that forwards each change of `table` under the grouping key that `select` returns.
     pub(crate) fn new<K0: Key, V0: Datum, R: Value<NonNull = K>>(
         table: &KTable<K0, V0>,
         select: impl Fn(&K0, &V0) -> (R, V) + Send + Sync + 'static,
@@ -366,31 +368,22 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         let mut graph = table.graph.borrow_mut();
         let name = graph.name_or_generate(table.explicit_name.as_deref(), "KTABLE-SELECT-");
 
-        let operator_index = graph.add_operator(
-            &[table.operator_index],
-            &name.clone(),
-            OperatorProperties::default(),
-            move |writer| {
-                let parents = writer.parent_names();
-                let skip_out_of_order = writer.is_versioned(&parents[0]);
-
-                writer.add_processor(&name, &parents, &[], move |next| {
-                    let select = select.clone();
-                    let next = ChangeForwarder::<K, V>::new(next);
-                    change_operator(move |context, change: Change<'_, K0, V0>| {
-                        // An out-of-order update of a versioned table does not change its latest row (KIP-914).
-                        if skip_out_of_order && !change.is_latest {
-                            return Ok(());
-                        }
-                        forward_regrouped_change(context, change, &*select, &next)
-                    })
-                });
-            },
-        );
+        let factory = move |next: &[usize], is_versioned: bool| {
+            let select = select.clone();
+            let next = ChangeForwarder::<K, V>::new(next);
+            change_operator(move |context, change: Change<'_, K0, V0>| {
+                // An out-of-order update of a versioned table does not change its latest row (KIP-914).
+                if is_versioned && !change.is_latest {
+                    return Ok(());
+                }
+                forward_regrouped_change(context, change, &*select, &next)
+            })
+        };
+        let operator_index = graph.add_table_processor(table.operator_index, &name, &[], factory);
         drop(graph);
 
         // An aggregation must subtract a row's old value from its previous group.
-        table.table.enable_old_values(true);
+        table.table.require_old_values();
 
         KGroupedTable {
             graph: table.graph.clone(),
@@ -468,6 +461,7 @@ impl<K: Datum, V: Datum> KGroupedTable<K, V> {
         )
     }
 
+    /// Repartitions the table's changes by their grouping key, and adds the operator that aggregates them in `store`.
     fn add_aggregation<A: Datum>(
         &self,
         prefix: &str,
@@ -747,6 +741,7 @@ struct TableAggregate<K, V, A> {
 }
 
 impl<K: Datum, V: Datum, A: Datum> ChangeOperator<K, V> for TableAggregate<K, V, A> {
+    /// Removes a change's old value from its group's aggregate, adds the new one, and emits the aggregate's change.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,

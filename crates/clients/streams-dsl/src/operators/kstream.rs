@@ -273,10 +273,11 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
     ) -> KStream<R::NonNull, V2> {
         let map = Arc::new(map);
+        let repartition_required = true;
         self.add_operator(
             prefix,
             default_key_codec::<R::NonNull>(),
-            true,
+            repartition_required,
             move |next| {
                 let map = map.clone();
                 let next = RecordForwarder::<R::NonNull, V2>::new(next);
@@ -299,10 +300,11 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         select: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
     ) -> KStream<R::NonNull, V> {
         let select = Arc::new(select);
+        let repartition_required = true;
         self.add_operator(
             "KSTREAM-KEY-SELECT-",
             default_key_codec::<R::NonNull>(),
-            true,
+            repartition_required,
             move |next| {
                 let select = select.clone();
                 let next = RecordForwarder::<R::NonNull, V>::new(next);
@@ -508,13 +510,14 @@ impl<K: Key, V: Value> KStream<K, V> {
 
         let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
         drop(graph);
+        let repartition_required = false;
         KStream::new(
             &self.graph,
             operator,
             source,
             sources,
             self.keys.clone(),
-            false,
+            repartition_required,
         )
     }
 
@@ -612,6 +615,7 @@ pub(crate) struct RepartitionNodes {
 }
 
 impl RepartitionNodes {
+    /// Registers the repartition topic for `prefix`, and names its nodes as Kafka Streams does.
     pub(crate) fn with_generated_names(
         graph: &mut OperatorGraph,
         prefix: &str,

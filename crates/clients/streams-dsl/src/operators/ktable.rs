@@ -23,6 +23,12 @@ pub(crate) trait UpstreamTable<K, V> {
     /// in a state store, which happens only if `force` is true. Returns `false` if old values could not be enabled.
     fn enable_old_values(&self, force: bool) -> bool;
 
+    /// Makes the table include the old value in each change that it emits, even if that takes a state store.
+    fn require_old_values(&self) {
+        let force = true;
+        self.enable_old_values(force);
+    }
+
     /// Returns a view of the rows for a join, materializing the table if necessary.
     fn view(&self) -> Arc<dyn TableView<K, V>>;
 
@@ -157,7 +163,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let view_test = test.clone();
         let map_row = Arc::new(move |key: &K, value: V| view_test(key, &value).then_some(value));
         // Old values only let the filter drop redundant tombstones, which is not worth forcing a store.
-        let sends_old_values = self.table.enable_old_values(false);
+        let force = false;
+        let sends_old_values = self.table.enable_old_values(force);
         let derived = DerivedTable::new(&self.table, map_row, sends_old_values);
 
         self.add_derived_table(
@@ -166,25 +173,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
             move |store, next, is_versioned| {
                 let test = test.clone();
                 change_operator(move |context, change: Change<'_, K, V>| {
-                    let passes = |row: &&V| test(change.key, row);
-                    let new = change.new.filter(passes);
-
-                    let stored = store.old_value(context, change.key)?;
-                    let old = match &stored {
-                        Some(stored) => stored.as_ref(),
-                        None if store.sends_old_values => change.old.filter(passes),
-                        None => None,
-                    };
-
-                    // If the old row did not pass the filter either, there is nothing to delete downstream. For a
-                    // versioned table the tombstone still matters, because it adds a version (KIP-914).
-                    let is_redundant_tombstone =
-                        store.sends_old_values && new.is_none() && old.is_none();
-                    if is_redundant_tombstone && !is_versioned {
-                        return Ok(());
-                    }
-
-                    store.store_and_forward(context, change.with_values(new, old), &next)
+                    filter_change(context, change, &*test, &store, is_versioned, &next)
                 })
             },
         )
@@ -208,7 +197,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
         let map = Arc::new(map);
         let view_map = map.clone();
         let map_row = Arc::new(move |key: &K, value: V| view_map(key, &value).into_non_null());
-        let derived = DerivedTable::new(&self.table, map_row, false);
+        let sends_old_values = false;
+        let derived = DerivedTable::new(&self.table, map_row, sends_old_values);
 
         self.add_derived_table("KTABLE-MAPVALUES-", derived, move |store, next, _| {
             let map = map.clone();
@@ -475,4 +465,33 @@ impl<K: Key, V: Datum> OptionalTableStore<K, V> {
         rows.put_cached(context, &row, change.new, change.timestamp);
         next.emit(context, rows.store, || row, change.timestamp, change)
     }
+}
+
+/// Forwards a change with only those of its values that pass `test`. `is_versioned` describes the upstream table.
+fn filter_change<K: Key, V: Datum>(
+    context: &mut TaskContext<'_>,
+    change: Change<'_, K, V>,
+    test: &impl Fn(&K, &V) -> bool,
+    store: &OptionalTableStore<K, V>,
+    is_versioned: bool,
+    next: &Arc<ChangeForwarder<K, V>>,
+) -> ProcessResult {
+    let passes = |row: &&V| test(change.key, row);
+    let new = change.new.filter(passes);
+
+    let stored = store.old_value(context, change.key)?;
+    let old = match &stored {
+        Some(stored) => stored.as_ref(),
+        None if store.sends_old_values => change.old.filter(passes),
+        None => None,
+    };
+
+    // If the old row did not pass the filter either, there is nothing to delete downstream. For a
+    // versioned table the tombstone still matters, because it adds a version (KIP-914).
+    let is_redundant_tombstone = store.sends_old_values && new.is_none() && old.is_none();
+    if is_redundant_tombstone && !is_versioned {
+        return Ok(());
+    }
+
+    store.store_and_forward(context, change.with_values(new, old), next)
 }

@@ -54,10 +54,11 @@ impl<K: Key, T: Datum> KStream<K, Option<T>> {
         name: &str,
         precedence: Precedence,
     ) -> KStream<K, Option<T>> {
+        let repartition_required = true;
         let timed: KStream<K, TimedValue<T>> = self.add_operator(
             "KSTREAM-ORDER-",
             self.keys.clone(),
-            true,
+            repartition_required,
             assign_order_time::<K, T>,
         );
         let topic_name = format!("{name}-repartition");
@@ -83,13 +84,14 @@ impl<K: Key, T: Datum> KStream<K, Option<T>> {
         );
         drop(graph);
 
+        let repartition_required = false;
         KStream::new(
             &self.graph,
             operator,
             node,
             repartitioned.source_node_names.clone(),
             self.keys.clone(),
-            false,
+            repartition_required,
         )
     }
 }

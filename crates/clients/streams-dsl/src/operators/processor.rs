@@ -403,13 +403,14 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
         drop(graph);
 
         // A processor can change the key, so its output must be repartitioned before a stateful operator.
+        let repartition_required = true;
         KStream::new(
             &self.graph,
             operator,
             name,
             self.source_node_names.clone(),
             default_key_codec::<<P::Key as Value>::NonNull>(),
-            true,
+            repartition_required,
         )
     }
 }

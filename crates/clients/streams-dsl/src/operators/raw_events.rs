@@ -130,26 +130,27 @@ fn report_event_time<K, V>(
         return decoded;
     }
 
-    let decoded = match decoded {
-        Ok(Some((_, _, time))) if time > TIMESTAMP_MAX => {
-            let reason = format!(
-                "invalid event time {}: expected milliseconds since the Unix epoch",
-                time.0
-            );
-            Err(TaskError::Record(DeserializationError(reason)))
-        }
-        decoded => decoded,
+    let event_time = match &decoded {
+        Ok(Some((_, _, time))) => *time,
+        Ok(None) | Err(_) => Timestamp::NONE,
     };
+    let is_too_large = event_time > TIMESTAMP_MAX;
 
-    let time = match &decoded {
-        // A record without a value has no event time, and its timestamp may come from a different clock.
-        Ok(Some((_, _, time))) if raw.value.is_some() => *time,
-        _ => Timestamp::NONE,
+    // A record without a value has no event time, and its timestamp may come from a different clock.
+    let reported = if is_too_large || raw.value.is_none() {
+        Timestamp::NONE
+    } else {
+        event_time
     };
-    context.decoded_time = match context.decoded_time {
-        Some(reported) => Some(reported.min(time)),
-        None => Some(time),
-    };
+    let earliest = context.decoded_time.get_or_insert(reported);
+    *earliest = reported.min(*earliest);
 
+    if is_too_large {
+        let reason = format!(
+            "invalid event time {}: expected milliseconds since the Unix epoch",
+            event_time.0
+        );
+        return Err(TaskError::Record(DeserializationError(reason)));
+    }
     decoded
 }

@@ -7,7 +7,7 @@ use crate::datum::{Datum, Key, SharedKeyCodec, Value};
 use crate::error::TaskError;
 use crate::operators::kstream::KStream;
 use crate::output::{DYNAMIC_TOPIC, DeferredPartitioner, RecordEnvelope};
-use crate::record::Record;
+use crate::record::{Headers, Record};
 use crate::runtime::context::{ProcessResult, TaskContext, record_operator};
 use crate::serde::{RecordPart, Serde, SerdeContext, SerdeError};
 use std::sync::Arc;
@@ -133,38 +133,18 @@ struct SinkOperator<K, V: Value> {
 }
 
 impl<K: Key, V: Value> SinkOperator<K, V> {
+    /// Serializes a record into the task's output. A dynamic topic or a partitioner is routed later, once the topic's
+    /// partition count is known.
     fn write(&self, context: &mut TaskContext<'_>, record: Record<'_, K, V>) -> ProcessResult {
         let topic = match &self.topic_extractor {
             Some(extract) => check_topic_name(&extract(record))?,
             None => Arc::clone(&context.topics[self.topic]),
         };
+
+        // The serdes can change the headers.
         let mut headers = record.headers.clone();
-
-        let key_context = SerdeContext {
-            topic: &topic,
-            part: RecordPart::Key,
-            headers: &mut headers,
-        };
-        let encode_key = |key: &K, bytes: &mut Vec<u8>| self.keys.encode(key, bytes);
-        let key = serialize(
-            self.key_serde.as_deref(),
-            encode_key,
-            key_context,
-            record.key,
-        )?;
-
-        let value_context = SerdeContext {
-            topic: &topic,
-            part: RecordPart::Value,
-            headers: &mut headers,
-        };
-        let value = record.value.as_non_null();
-        let value = serialize(
-            self.value_serde.as_deref(),
-            Datum::encode,
-            value_context,
-            value,
-        )?;
+        let key = self.serialize_key(&topic, &mut headers, record.key)?;
+        let value = self.serialize_value(&topic, &mut headers, record.value)?;
 
         let envelope = RecordEnvelope {
             topic: self.topic,
@@ -186,6 +166,40 @@ impl<K: Key, V: Value> SinkOperator<K, V> {
         }
 
         context.output.check_size()
+    }
+
+    fn serialize_key(
+        &self,
+        topic: &str,
+        headers: &mut Headers,
+        key: Option<&K>,
+    ) -> Result<Option<Vec<u8>>, TaskError> {
+        let context = SerdeContext {
+            topic,
+            part: RecordPart::Key,
+            headers,
+        };
+        let encode = |key: &K, bytes: &mut Vec<u8>| self.keys.encode(key, bytes);
+        serialize(self.key_serde.as_deref(), encode, context, key)
+    }
+
+    fn serialize_value(
+        &self,
+        topic: &str,
+        headers: &mut Headers,
+        value: &V,
+    ) -> Result<Option<Vec<u8>>, TaskError> {
+        let context = SerdeContext {
+            topic,
+            part: RecordPart::Value,
+            headers,
+        };
+        serialize(
+            self.value_serde.as_deref(),
+            Datum::encode,
+            context,
+            value.as_non_null(),
+        )
     }
 
     fn defer_partitioner(&self, record: Record<'_, K, V>) -> Option<DeferredPartitioner> {

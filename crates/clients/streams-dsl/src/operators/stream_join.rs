@@ -127,6 +127,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         )
     }
 
+    /// Co-partitions both streams, and adds a store and a join node for each, and the node that merges their results.
     fn join_streams<B: Value, R: Send + Sync + 'static>(
         &self,
         other: &KStream<K, B>,
@@ -172,13 +173,14 @@ impl<K: Key, A: Value> KStream<K, A> {
         });
         drop(graph);
 
+        let repartition_required = false;
         KStream::new(
             &self.graph,
             operator,
             merge_node,
             sources,
             self.keys.clone(),
-            false,
+            repartition_required,
         )
     }
 }
@@ -508,6 +510,26 @@ fn unmatched_values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// The sides of the join for which a scan of the unmatched events has met one whose window is still open.
+#[derive(Default)]
+struct OpenSides {
+    left: bool,
+    right: bool,
+}
+
+impl OpenSides {
+    fn insert(&mut self, side: Side) {
+        match side {
+            Side::Left => self.left = true,
+            Side::Right => self.right = true,
+        }
+    }
+
+    fn has_both(&self) -> bool {
+        self.left && self.right
+    }
+}
+
 /// One side of the join: processes events of type `M` and looks for matches among the other stream's events of type
 /// `O`.
 struct JoinSide<K, M: Value, O: Value, R> {
@@ -569,29 +591,44 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
         }
     }
 
-    /// Emits the unmatched events whose join window has closed.
+    /// Returns whether an event of `side` with timestamp `time` can still find a match at `now`.
+    fn is_window_open(&self, time: i64, side: Side, now: i64) -> bool {
+        time + side.wait_ms(self.windows) + self.windows.grace_ms >= now
+    }
+
+    /// Emits the unmatched events whose join window has closed, unless the last scan shows that it is too early.
     fn emit_expired_unmatched(
         &self,
         context: &mut TaskContext<'_>,
         unmatched: OuterJoinStore,
         now: i64,
     ) -> ProcessResult {
-        let is_open = |time: i64, side: Side| {
-            time + side.wait_ms(self.windows) + self.windows.grace_ms >= now
-        };
-        let oldest_clock = unmatched.oldest_timestamp_clock_index;
-
         // A watermark may not advance again, so it must not leave an expired event for a later scan.
-        let is_exact = matches!(context.operator_time, OperatorTime::Watermark(_));
-        let oldest = context.operator_clocks[oldest_clock];
-        if !is_exact && oldest != UNKNOWN_TIMESTAMP && is_open(oldest, self.side) {
+        let follows_watermark = matches!(context.operator_time, OperatorTime::Watermark(_));
+        let oldest = context.operator_clocks[unmatched.oldest_timestamp_clock_index];
+        let is_oldest_open =
+            oldest != UNKNOWN_TIMESTAMP && self.is_window_open(oldest, self.side, now);
+        if is_oldest_open && !follows_watermark {
             return Ok(());
         }
+
+        self.scan_unmatched(context, unmatched, now)
+    }
+
+    /// Visits the unmatched events in time order, and emits and deletes those whose window has closed. Stops after an
+    /// open window of each side, and remembers the timestamp of the last row that it read.
+    fn scan_unmatched(
+        &self,
+        context: &mut TaskContext<'_>,
+        unmatched: OuterJoinStore,
+        now: i64,
+    ) -> ProcessResult {
+        let follows_watermark = matches!(context.operator_time, OperatorTime::Watermark(_));
+        let oldest_clock = unmatched.oldest_timestamp_clock_index;
         context.operator_clocks[oldest_clock] = UNKNOWN_TIMESTAMP;
 
         let mut from = Bound::Unbounded;
-        let mut saw_open_left = false;
-        let mut saw_open_right = false;
+        let mut open_sides = OpenSides::default();
         while let Some((row, list)) = context
             .store_at(unmatched.store)
             .first_row_from(from.as_ref().map(Vec::as_slice))
@@ -599,23 +636,18 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
             let (time, side, key) = OuterJoinStore::split_row_key(&row);
             context.operator_clocks[oldest_clock] = time;
 
-            if saw_open_left && saw_open_right {
-                break;
-            }
-            // Rows are in time order, so no later event of either side can have expired.
-            if is_exact && is_open(time, Side::Left) && is_open(time, Side::Right) {
+            // Rows are in time order, so if this time is open for both sides, no later event can have expired.
+            let is_open_for_both = self.is_window_open(time, Side::Left, now)
+                && self.is_window_open(time, Side::Right, now);
+            if open_sides.has_both() || (follows_watermark && is_open_for_both) {
                 break;
             }
 
-            if is_open(time, side) {
-                match side {
-                    Side::Left => saw_open_left = true,
-                    Side::Right => saw_open_right = true,
-                }
-                // The scan ends once it has seen an unexpired event from each stream. Kafka Streams checks this before
-                // every value in a store entry, so if this entry has a second value, it stops here and not at the next
-                // entry. Do the same so that the results match.
-                if saw_open_left && saw_open_right && unmatched_values(&list).nth(1).is_some() {
+            if self.is_window_open(time, side, now) {
+                open_sides.insert(side);
+                // Kafka Streams checks whether to stop before every value, so it stops here, and not at the next row,
+                // if this row has a second value. Do the same so that the results match.
+                if open_sides.has_both() && unmatched_values(&list).nth(1).is_some() {
                     break;
                 }
             } else {
@@ -710,6 +742,8 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> JoinSide<K, M, O, R> 
 impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> RecordOperator<K, M>
     for JoinSide<K, M, O, R>
 {
+    /// Joins an event with the other stream's events in its window. If there is none and this side emits unmatched
+    /// events, stores the event until its window closes, or emits it now if it cannot wait.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,

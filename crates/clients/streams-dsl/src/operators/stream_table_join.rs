@@ -125,6 +125,7 @@ impl<K: Key, A: Value> KStream<K, A> {
         )
     }
 
+    /// Co-partitions the stream with the table, and adds the operator that joins each event with the row of its key.
     fn add_table_join<B: Datum, R: Send + Sync + 'static>(
         &self,
         joined: Joined<'_, K, B>,
@@ -169,13 +170,14 @@ impl<K: Key, A: Value> KStream<K, A> {
         });
         drop(graph);
 
+        let repartition_required = false;
         KStream::new(
             &self.graph,
             operator,
             name,
             sources,
             self.keys.clone(),
-            false,
+            repartition_required,
         )
     }
 
@@ -337,6 +339,7 @@ impl GraceBuffer {
 impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> RecordOperator<K, A>
     for StreamTableJoin<K, A, B, R>
 {
+    /// Joins an event with the table, or buffers it until its grace period has elapsed.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -384,6 +387,7 @@ impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> StreamTableJoin<K, A,
         }
     }
 
+    /// Stores an event in the grace buffer, and advances the buffer's stream time to it.
     fn buffer_event(
         &self,
         context: &mut TaskContext<'_>,

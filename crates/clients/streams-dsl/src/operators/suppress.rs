@@ -82,12 +82,13 @@ impl<K: Key, V: Datum> KTable<K, V> {
         self.add_suppressor(suppressed, None)
     }
 
+    /// Adds the operator that holds changes back in a buffer within `limits`, and returns the table that it emits.
     fn add_suppressor(
         &self,
         limits: Suppressed,
         buffer_time: Option<BufferTimeFn<K>>,
     ) -> KTable<K, V> {
-        self.table.enable_old_values(true);
+        self.table.require_old_values();
 
         let mut graph = self.graph.borrow_mut();
         let name = self
@@ -307,6 +308,7 @@ struct Suppressor<K, V> {
 }
 
 impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
+    /// Buffers a change in place of its key's previous one, and emits the changes that are due.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -337,17 +339,32 @@ impl<K: 'static, V: Datum> ChangeOperator<K, V> for Suppressor<K, V> {
             new,
         };
 
-        let rows = context.store_at_mut(self.buffer.store);
-        let size_bytes = buffered_change_bytes(&key, &buffered);
-        match &replaced {
-            Some((_, replaced)) => {
-                adjust_buffer_counts(rows, 0, size_bytes - buffered_change_bytes(&key, replaced))
-            }
-            None => adjust_buffer_counts(rows, 1, size_bytes),
-        }
+        let replaced = replaced.as_ref().map(|(_, change)| change);
+        count_buffered_change(
+            context.store_at_mut(self.buffer.store),
+            &key,
+            &buffered,
+            replaced,
+        );
         self.buffer.put(context, &key, order, &buffered);
 
         self.emit_due(context, now - self.limits.wait_ms)
+    }
+}
+
+/// Adds a change to the buffer's counts, in place of the change that it replaces, if any.
+fn count_buffered_change(
+    rows: &mut TransactionalStore,
+    key: &[u8],
+    buffered: &BufferedChange,
+    replaced: Option<&BufferedChange>,
+) {
+    let size_bytes = buffered_change_bytes(key, buffered);
+    match replaced {
+        Some(replaced) => {
+            adjust_buffer_counts(rows, 0, size_bytes - buffered_change_bytes(key, replaced))
+        }
+        None => adjust_buffer_counts(rows, 1, size_bytes),
     }
 }
 

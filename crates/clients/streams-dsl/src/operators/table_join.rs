@@ -72,6 +72,7 @@ impl<K: Key, A: Datum> KTable<K, A> {
         )
     }
 
+    /// Adds the operator that joins the rows of both tables that have equal keys, whenever either changes.
     fn join_by_key<B: Datum, R: Datum>(
         &self,
         other: &KTable<K, B>,
@@ -87,10 +88,10 @@ impl<K: Key, A: Datum> KTable<K, A> {
         // A side whose rows have a result without a match needs old values. Otherwise deleting such a row would
         // look like an empty change, and its result would not be deleted.
         if kind != JoinKind::Inner {
-            self.table.enable_old_values(true);
+            self.table.require_old_values();
         }
         if kind == JoinKind::Outer {
-            other.table.enable_old_values(true);
+            other.table.require_old_values();
         }
 
         let side_names = [
@@ -206,8 +207,8 @@ impl<K: Key, A: Datum, B: Datum, R: Datum> JoinedTable<K, A, B, R> {
 
 impl<K: Key, A: Datum, B: Datum, R: Datum> UpstreamTable<K, R> for JoinedTable<K, A, B, R> {
     fn enable_old_values(&self, _force: bool) -> bool {
-        self.left.enable_old_values(true);
-        self.right.enable_old_values(true);
+        self.left.require_old_values();
+        self.right.require_old_values();
         self.sends_old_values.set(true);
         true
     }
@@ -253,6 +254,7 @@ struct JoinSide<K, M, O, R> {
 }
 
 impl<K: 'static, M, O, R: 'static> ChangeOperator<K, M> for JoinSide<K, M, O, R> {
+    /// Joins a change of this side's table with the other table's current row, and forwards the change of the result.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,

@@ -249,6 +249,32 @@ impl OperatorGraph {
         id
     }
 
+    /// Adds an operator with one processor node that reads the changes of the table `parent`. `factory` receives the
+    /// node's children, and whether that table is versioned.
+    pub(crate) fn add_table_processor(
+        &mut self,
+        parent: usize,
+        name: &str,
+        stores: &[usize],
+        factory: impl Fn(&[usize], bool) -> TypeErasedOperator + Send + Sync + 'static,
+    ) -> usize {
+        let node_name = name.to_owned();
+        let stores = stores.to_vec();
+
+        self.add_operator(
+            &[parent],
+            name,
+            OperatorProperties::default(),
+            move |writer| {
+                let parents = writer.parent_names();
+                let is_versioned = writer.is_versioned(&parents[0]);
+                writer.add_processor(&node_name, &parents, &stores, move |next| {
+                    factory(next, is_versioned)
+                });
+            },
+        )
+    }
+
     /// Adds an operator that consists of one processor node. `factory` creates an instance of that node for each task.
     pub(crate) fn add_processor(
         &mut self,
@@ -422,25 +448,10 @@ impl OperatorGraph {
             invalid,
         };
 
-        let mut is_written = vec![false; writes.len()];
-        let mut candidates = BinaryHeap::from([Reverse((0, ROOT_OPERATOR_INDEX))]);
-        while let Some(Reverse((_, id))) = candidates.pop() {
-            // An operator becomes a candidate once per parent, so a skipped one returns after its last parent.
-            let parents = &writer.graph.operators[id].parents;
-            let has_unwritten_parent = parents.iter().any(|&parent| !is_written[parent]);
-            if is_written[id] || has_unwritten_parent {
-                continue;
-            }
-
-            is_written[id] = true;
+        for id in writer.graph.write_order() {
             writer.current_operator_index = id;
             if let Some(write) = writes[id].take() {
                 write(&mut writer);
-            }
-
-            let operators = &writer.graph.operators;
-            for &child in &operators[id].children {
-                candidates.push(Reverse((operators[child].build_priority + 1, child)));
             }
         }
 
@@ -448,6 +459,31 @@ impl OperatorGraph {
             Some(invalid) => Err(invalid),
             None => Ok((writer.nodes, writer.schedules)),
         }
+    }
+
+    /// Returns the operators in the order of the DSL calls, except that each comes after all its parents.
+    fn write_order(&self) -> Vec<usize> {
+        let mut order = Vec::new();
+        let mut is_ordered = vec![false; self.operators.len()];
+
+        // The heap yields the lowest priority first. The root has priority 0, and all others a higher one.
+        let mut candidates = BinaryHeap::from([Reverse((0, ROOT_OPERATOR_INDEX))]);
+        while let Some(Reverse((_, id))) = candidates.pop() {
+            // An operator becomes a candidate once per parent, so a skipped one returns after its last parent.
+            let operator = &self.operators[id];
+            let has_unordered_parent = operator.parents.iter().any(|&parent| !is_ordered[parent]);
+            if is_ordered[id] || has_unordered_parent {
+                continue;
+            }
+
+            is_ordered[id] = true;
+            order.push(id);
+            for &child in &operator.children {
+                candidates.push(Reverse((self.operators[child].build_priority + 1, child)));
+            }
+        }
+
+        order
     }
 }
 

@@ -17,7 +17,7 @@ use crate::runtime::changelog_format::{ChangelogFormat, WindowChangelogFormat};
 use crate::runtime::context::TaskContext;
 use crate::runtime::event_time::OperatorTime;
 use crate::runtime::graph::{OperatorGraph, StoreKind};
-use crate::store::Row;
+use crate::store::{Row, TransactionalStore};
 use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::ops::Bound;
@@ -619,18 +619,22 @@ impl<K, V: Datum> VersionedState<K, V> {
         let last_key = self.version_row_key(key, Timestamp(i64::MAX));
         let versions = rows.range(&first_key, &last_key);
 
-        // Delete the versions that are older than the history retention, except the newest of them. That one was still
-        // the current version when the retention period began.
-        let old_count = versions
-            .iter()
-            .take_while(|(version, _)| version_time(version).0 <= history_start)
-            .count();
-        for (expired, _) in &versions[..old_count.saturating_sub(1)] {
-            rows.put(expired, None);
-        }
+        delete_expired_versions(rows, &versions, history_start);
 
         let is_latest = versions.last().is_some_and(|(newest, _)| *newest == row);
         Some(is_latest)
+    }
+}
+
+/// Deletes those of a key's `versions`, which are in time order, that are not newer than `history_start`. The newest of
+/// them stays, because it was still the current version when the retention period began.
+fn delete_expired_versions(rows: &mut TransactionalStore, versions: &[Row], history_start: i64) {
+    let old_count = versions
+        .iter()
+        .take_while(|(version, _)| version_time(version).0 <= history_start)
+        .count();
+    for (expired, _) in &versions[..old_count.saturating_sub(1)] {
+        rows.put(expired, None);
     }
 }
 

@@ -22,11 +22,17 @@ type BufferKey = [u8; 16];
 /// The event-time state of a task that is not committed, because it can be derived again.
 #[derive(Default)]
 pub(super) struct EventTimeState {
-    /// The task's reorder buffers in order of precedence. No buffer has a key below the one that it is paired with, so
-    /// that scans need not step over the rows that were deleted earlier.
-    buffers: Vec<(ReorderBuffer, BufferKey)>,
+    /// The task's reorder buffers in order of precedence.
+    buffers: Vec<TaskBuffer>,
     held_watermark: Option<HeldWatermark>,
     last_event_time: Option<Timestamp>,
+}
+
+/// One of a task's reorder buffers.
+struct TaskBuffer {
+    spec: ReorderBuffer,
+    /// No row has a lower key. Scans start here, so that they need not step over the rows that were deleted earlier.
+    scan_start: BufferKey,
 }
 
 /// A watermark that waits for the reorder buffers.
@@ -42,11 +48,56 @@ const NOTHING_BUFFERED: i64 = -1;
 
 impl EventTimeState {
     pub(super) fn abort(&mut self) {
-        for (_, lowest_key) in &mut self.buffers {
-            *lowest_key = BufferKey::default();
+        for buffer in &mut self.buffers {
+            buffer.scan_start = BufferKey::default();
         }
         self.held_watermark = None;
     }
+}
+
+fn buffer_key(incoming: InputRecord<'_>) -> BufferKey {
+    let mut key = BufferKey::default();
+    let (order_time, offset) = key.split_at_mut(size_of::<i64>());
+    order_time.copy_from_slice(&incoming.timestamp.0.to_be_bytes());
+    offset.copy_from_slice(&incoming.offset.0.to_be_bytes());
+    key
+}
+
+/// Converts a record to the format of a buffer's rows. That has no field for the record's key, so the key takes the
+/// place of the old value.
+fn to_buffered(incoming: InputRecord<'_>) -> BufferedChange {
+    BufferedChange {
+        timestamp: incoming.timestamp,
+        topic: String::new(),
+        offset: incoming.offset,
+        headers: incoming.headers.clone(),
+        last_emitted_value: None,
+        old_value: incoming.key.map(<[u8]>::to_vec),
+        new: incoming.value.map(<[u8]>::to_vec),
+    }
+}
+
+/// Reverses [`to_buffered`].
+fn from_buffered(buffered: &BufferedChange) -> InputRecord<'_> {
+    InputRecord {
+        offset: buffered.offset,
+        timestamp: buffered.timestamp,
+        key: buffered.old_value.as_deref(),
+        value: buffered.new.as_deref(),
+        headers: &buffered.headers,
+    }
+}
+
+/// Returns a record as it was before the repartitioning replaced its timestamp and moved the original into its value.
+fn original_record(repartitioned: InputRecord<'_>) -> Result<InputRecord<'_>, TaskError> {
+    let timed_value = repartitioned.value.unwrap_or_default();
+    let (timestamp, value) = split_timed_value(timed_value).map_err(decode_error)?;
+
+    Ok(InputRecord {
+        timestamp,
+        value,
+        ..repartitioned
+    })
 }
 
 fn order_time(key: &[u8]) -> i64 {
@@ -92,10 +143,13 @@ impl Task {
         let mut buffers = Vec::new();
         for buffer in &self.topology.reorder_buffers {
             if self.stores[buffer.store].is_some() {
-                buffers.push((*buffer, BufferKey::default()));
+                buffers.push(TaskBuffer {
+                    spec: *buffer,
+                    scan_start: BufferKey::default(),
+                });
             }
         }
-        buffers.sort_by_key(|(buffer, _)| buffer.precedence);
+        buffers.sort_by_key(|buffer| buffer.spec.precedence);
         self.event_time.buffers = buffers;
     }
 
@@ -161,7 +215,7 @@ impl Task {
         Ok(released_count)
     }
 
-    /// Removes the oldest row of a reorder buffer, and processes its record.
+    /// Removes the oldest row of a reorder buffer, and processes its record. Calls `on_skip` if an operator skips it.
     fn release_row(
         &mut self,
         globals: &GlobalStores,
@@ -170,32 +224,18 @@ impl Task {
         now: Timestamp,
         on_skip: &mut dyn FnMut(usize, InputRecord<'_>, Skipped),
     ) -> Result<(), TaskError> {
-        let (buffer, lowest_key) = &mut self.event_time.buffers[buffer_index];
-        // Later scans start at this key, so that they need not step over the rows that were deleted.
-        lowest_key.copy_from_slice(&row_key);
-        let buffer = *buffer;
-        self.write_buffer(buffer, &row_key, None);
+        // The row is the oldest, so none is left below its key.
+        let buffer = &mut self.event_time.buffers[buffer_index];
+        buffer.scan_start.copy_from_slice(&row_key);
+        let spec = buffer.spec;
+        self.write_buffer(spec, &row_key, None);
 
-        // The buffer stores the record's key in place of the old value.
         let buffered = BufferedChange::decode(&bytes).map_err(decode_error)?;
-        let incoming = InputRecord {
-            offset: buffered.offset,
-            timestamp: buffered.timestamp,
-            key: buffered.old_value.as_deref(),
-            value: buffered.new.as_deref(),
-            headers: &buffered.headers,
-        };
-        self.run_operators(globals, buffer.topic, incoming, now)?;
+        let incoming = from_buffered(&buffered);
+        self.run_operators(globals, spec.topic, incoming, now)?;
 
         if let Some(skipped) = self.output.take_skipped() {
-            let timed_value = incoming.value.unwrap_or_default();
-            let (timestamp, value) = split_timed_value(timed_value).map_err(decode_error)?;
-            let original = InputRecord {
-                timestamp,
-                value,
-                ..incoming
-            };
-            on_skip(buffer.topic, original, skipped);
+            on_skip(spec.topic, original_record(incoming)?, skipped);
         }
 
         Ok(())
@@ -254,7 +294,10 @@ impl Task {
         Ok(())
     }
 
-    /// Returns the newest watermark that no buffered record precedes.
+    /// Returns the newest watermark that no buffered record precedes, if there is one.
+    ///
+    /// While records are buffered, one watermark is held until all records that were buffered at its arrival have been
+    /// released. It is then returned, and `watermark` is held in its place.
     fn hold_for_buffers(&mut self, watermark: i64) -> Option<i64> {
         let held = self.event_time.held_watermark.take();
         let Some(newest) = self.newest_buffered() else {
@@ -267,10 +310,7 @@ impl Task {
         };
         let held = held.unwrap_or(incoming);
 
-        let mut oldest_rows =
-            (0..self.event_time.buffers.len()).filter_map(|index| self.oldest_row(index));
-        let is_released = oldest_rows.all(|(row, _)| order_time(&row) > held.buffered_until);
-        if !is_released {
+        if self.has_buffered_until(held.buffered_until) {
             self.event_time.held_watermark = Some(held);
             return None;
         }
@@ -279,44 +319,31 @@ impl Task {
         Some(held.watermark)
     }
 
+    /// Returns whether any buffered record has an order time of at most `until`.
+    fn has_buffered_until(&self, until: i64) -> bool {
+        (0..self.event_time.buffers.len())
+            .filter_map(|index| self.oldest_row(index))
+            .any(|(row, _)| order_time(&row) <= until)
+    }
+
     /// Stores a record if its topic has a reorder buffer. Returns whether it did.
     pub(super) fn buffer_if_ordered(&mut self, topic: usize, incoming: InputRecord<'_>) -> bool {
         let Some(clocks) = self.operator_time.clocks() else {
             return false;
         };
         let mut buffers = self.event_time.buffers.iter_mut();
-        let Some((buffer, lowest_key)) = buffers.find(|(buffer, _)| buffer.topic == topic) else {
+        let Some(buffer) = buffers.find(|buffer| buffer.spec.topic == topic) else {
             return false;
         };
 
-        let InputRecord {
-            offset,
-            timestamp,
-            key,
-            value,
-            headers,
-        } = incoming;
-        let mut row = BufferKey::default();
-        row[..8].copy_from_slice(&timestamp.0.to_be_bytes());
-        row[8..].copy_from_slice(&offset.0.to_be_bytes());
-        *lowest_key = row.min(*lowest_key);
-        let buffer = *buffer;
-
-        // The format has no field for the record's key, so the key takes the place of the old value.
-        let buffered = BufferedChange {
-            timestamp,
-            topic: String::new(),
-            offset,
-            headers: headers.clone(),
-            last_emitted_value: None,
-            old_value: key.map(<[u8]>::to_vec),
-            new: value.map(<[u8]>::to_vec),
-        };
-        let bytes = buffered.encode(self.partition, timestamp);
-        self.write_buffer(buffer, &row, Some(&bytes));
+        let row = buffer_key(incoming);
+        buffer.scan_start = row.min(buffer.scan_start);
+        let spec = buffer.spec;
+        let bytes = to_buffered(incoming).encode(self.partition, incoming.timestamp);
+        self.write_buffer(spec, &row, Some(&bytes));
 
         let newest = &mut self.operator_clocks[clocks.newest_buffered()];
-        *newest = timestamp.0.max(*newest);
+        *newest = incoming.timestamp.0.max(*newest);
         true
     }
 
@@ -338,10 +365,10 @@ impl Task {
     }
 
     fn oldest_row(&self, buffer_index: usize) -> Option<Row> {
-        let (buffer, lowest) = &self.event_time.buffers[buffer_index];
-        self.stores[buffer.store]
+        let buffer = &self.event_time.buffers[buffer_index];
+        self.stores[buffer.spec.store]
             .as_ref()?
-            .first_row_from(Bound::Included(&lowest[..]))
+            .first_row_from(Bound::Included(&buffer.scan_start[..]))
     }
 
     /// Sets or deletes a row of a reorder buffer, and writes the change to its changelog.

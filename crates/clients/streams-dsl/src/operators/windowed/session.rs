@@ -89,6 +89,7 @@ struct Event<'a, K> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate<K, V, A> {
+    /// Merges an event and the sessions within its inactivity gap into one session, unless that session has closed.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -121,11 +122,12 @@ impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SessionWindowAggregate
             return self.close_sessions(context, close_time);
         }
 
+        // If the spans are equal, the only session has the same row as the merged one, which overwrites it below.
+        let keeps_row = merged_span == event_span;
         let mut merged = None;
         for session in sessions {
-            // If the spans are equal, this session has the same row as the merged one, which overwrites it below.
-            if merged_span != event_span {
-                self.write_session(context, &event, session.span, None, Some(&session.value))?;
+            if !keeps_row {
+                self.delete_session(context, &event, &session)?;
             }
             merged = (self.merger)(key, merged, session.value);
         }
@@ -170,6 +172,16 @@ impl<K: Key, V: Value, A: Datum> SessionWindowAggregate<K, V, A> {
         }
 
         Ok(sessions)
+    }
+
+    /// Deletes a session that is merged into another, and emits its removal.
+    fn delete_session(
+        &self,
+        context: &mut TaskContext<'_>,
+        event: &Event<'_, K>,
+        session: &ExistingSession<A>,
+    ) -> ProcessResult {
+        self.write_session(context, event, session.span, None, Some(&session.value))
     }
 
     /// Stores a session, or deletes it if `new` is `None`. Emits the change with the session's end as its timestamp and

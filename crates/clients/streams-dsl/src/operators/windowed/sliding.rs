@@ -45,6 +45,31 @@ fn contains_window<A>(windows: &[StoredWindow<A>], start: i64) -> bool {
     windows.iter().any(|window| window.start == start)
 }
 
+/// The stored windows that decide which new windows an event needs, and what they start with.
+struct Neighbors<'w, A> {
+    /// The latest window that ends before the event.
+    earlier: Option<&'w StoredWindow<A>>,
+    /// The window that ends at the event.
+    left: Option<&'w StoredWindow<A>>,
+    /// The latest window that contains the event and ends after it.
+    later: Option<&'w StoredWindow<A>>,
+}
+
+impl<'w, A> Neighbors<'w, A> {
+    /// Finds the neighbors of an event at `time` in `windows`, which are ordered by start.
+    fn find(windows: &'w [StoredWindow<A>], time: i64, size_ms: i64) -> Self {
+        let left_start = time - size_ms;
+
+        Neighbors {
+            earlier: windows.iter().rfind(|window| window.start < left_start),
+            left: windows.iter().find(|window| window.start == left_start),
+            later: windows
+                .iter()
+                .rfind(|window| left_start < window.start && window.start <= time),
+        }
+    }
+}
+
 /// An event being added to its windows.
 struct Event<'a, K, V> {
     record: Record<'a, K, V>,
@@ -55,6 +80,7 @@ struct Event<'a, K, V> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for SlidingWindowAggregate<K, V, A> {
+    /// Adds an event to its windows, unless all of them have closed.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
@@ -145,47 +171,52 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         let size_ms = self.windows.difference_ms;
         let windows = self.fetch_windows(context, event)?;
 
-        // The latest window that ends before the event, and the latest one that contains it and ends after it.
-        let mut earlier_window = None;
-        let mut later_window = None;
-        let mut previous_record_time = None;
-        let mut has_left_window = false;
-        for window in windows.iter().rev().filter(|window| window.start <= time) {
-            let end = window.start + size_ms;
-            if end < time {
-                earlier_window = Some(window);
-                previous_record_time = Some(window.latest_time);
-                break;
-            }
-
-            self.update_window(context, event, window.start, Some(window.to_timestamped()))?;
-            if end > time {
-                later_window.get_or_insert(window);
-            } else if window.latest_time >= time {
-                // Another event has the same timestamp, so all windows already exist.
-                return Ok(());
-            } else {
-                has_left_window = true;
-                previous_record_time = Some(window.latest_time);
+        // The results are emitted from the latest window to the earliest.
+        for window in windows.iter().rev() {
+            let contains_event = window.start <= time && time <= window.start + size_ms;
+            if contains_event {
+                self.update_window(context, event, window.start, Some(window.to_timestamped()))?;
             }
         }
 
-        // The preceding record's right window is not stored while it is empty. This event may be its first.
-        if let Some(previous_time) = previous_record_time {
-            let right_start = previous_time + 1;
-            let contains_event = right_start + size_ms >= time;
-            if contains_event && !contains_window(&windows, right_start) {
-                self.update_window(context, event, right_start, None)?;
-            }
+        let Neighbors {
+            earlier,
+            left,
+            later,
+        } = Neighbors::find(&windows, time, size_ms);
+        if left.is_some_and(|left| left.latest_time >= time) {
+            // Another event has the same timestamp, so all windows already exist.
+            return Ok(());
         }
 
-        if !has_left_window {
-            self.create_left_window(context, event, earlier_window)?;
+        if let Some(preceding) = earlier.or(left) {
+            self.open_preceding_right_window(context, event, &windows, preceding.latest_time)?;
+        }
+        if left.is_none() {
+            self.create_left_window(context, event, earlier)?;
         }
         if !contains_window(&windows, time + 1) {
-            self.create_right_window(context, event, later_window)?;
+            self.create_right_window(context, event, later)?;
         }
         Ok(())
+    }
+
+    /// Creates the right window of the record at `preceding_time`, if the event is the first to fall into it. That
+    /// window is not stored while it is empty.
+    fn open_preceding_right_window(
+        &self,
+        context: &mut TaskContext<'_>,
+        event: &Event<'_, K, V>,
+        windows: &[StoredWindow<A>],
+        preceding_time: i64,
+    ) -> ProcessResult {
+        let start = preceding_time + 1;
+        let contains_event = start + self.windows.difference_ms >= event.record.timestamp.0;
+        if !contains_event || contains_window(windows, start) {
+            return Ok(());
+        }
+
+        self.update_window(context, event, start, None)
     }
 
     /// Adds an event whose timestamp is less than the window size. All such events share the window that starts at 0
@@ -198,32 +229,23 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
         let time = event.record.timestamp.0;
         let windows = self.fetch_windows(context, event)?;
 
-        let mut first_window = None;
-        let mut later_window = None;
-        let mut has_right_window = false;
+        let first_window = windows.iter().find(|window| window.start == 0);
+
+        let mut latest_window = first_window;
         for window in &windows {
-            if window.start == 0 {
-                first_window = Some(window);
-            } else if window.start <= time {
-                later_window = Some(window);
+            if (1..=time).contains(&window.start) {
                 self.update_window(context, event, window.start, Some(window.to_timestamped()))?;
-            } else {
-                has_right_window = true;
+                latest_window = Some(window);
             }
         }
 
-        if !has_right_window {
-            self.create_right_window(context, event, later_window.or(first_window))?;
+        if !contains_window(&windows, time + 1) {
+            self.create_right_window(context, event, latest_window)?;
         }
-
-        // The preceding record's right window contains this event, so it is no longer empty.
         if let Some(first_window) = first_window
             && first_window.latest_time < time
         {
-            let right_start = first_window.latest_time + 1;
-            if !contains_window(&windows, right_start) {
-                self.update_window(context, event, right_start, None)?;
-            }
+            self.open_preceding_right_window(context, event, &windows, first_window.latest_time)?;
         }
 
         let previous = first_window.map(StoredWindow::to_timestamped);
@@ -325,8 +347,11 @@ impl<K: Key, V: Value, A: Datum> SlidingWindowAggregate<K, V, A> {
 
         let size_ms = self.windows.difference_ms;
         let emitted_clock = parts.emitted_until_clock_index;
-        if context.operator_clocks[emitted_clock] < close_time && close_time > size_ms {
+        let has_new_closed_windows =
+            context.operator_clocks[emitted_clock] < close_time && close_time > size_ms;
+        if has_new_closed_windows {
             let first_start = self.first_unemitted_start(context);
+            // A window's end is inclusive, so the last closed window ends 1 ms before `close_time`.
             let last_start = close_time - size_ms - 1;
             parts.emit_closed_windows(context, &self.next, first_start, last_start, size_ms)?;
             context.advance_clock(emitted_clock, Timestamp(close_time));

@@ -20,6 +20,7 @@ pub(crate) struct TimeWindowAggregate<K, V, A> {
 }
 
 impl<K: Key, V: Value, A: Datum> RecordOperator<K, V> for TimeWindowAggregate<K, V, A> {
+    /// Adds an event to each of its windows that is still open, and reports it as late for the others.
     fn process(
         &mut self,
         context: &mut TaskContext<'_>,
