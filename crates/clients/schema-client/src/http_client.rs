@@ -2,6 +2,7 @@
 //!
 //! Each request opens a new connection, since there is only about one request per schema.
 
+use crate::error::{RegistryClientError, RequestFailure};
 use crate::in_memory::InMemoryRegistry;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tls::{TlsClient, TlsSettings};
+use types::ConfigError;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const MAX_EXCERPT_CHARS: usize = 1_000;
@@ -23,7 +25,7 @@ const MAX_EXCERPT_CHARS: usize = 1_000;
 /// references form a cycle.
 const MAX_REFERENCES: usize = 100;
 
-/// A client of a schema registry. Its errors are messages for the user.
+/// A client of a schema registry.
 pub struct RegistryClient {
     /// The URLs of the registry's instances.
     urls: Vec<Uri>,
@@ -51,14 +53,6 @@ struct SchemaReference {
     name: String,
     subject: String,
     version: i32,
-}
-
-/// The reason why a schema that the registry has could not be loaded.
-pub(crate) enum SchemaError {
-    /// A request for one of its references failed.
-    Request(String),
-    /// This client cannot use the schema.
-    Invalid(String),
 }
 
 fn is_https(url: &Uri) -> bool {
@@ -97,17 +91,17 @@ impl RegistryClient {
     pub fn new(
         url: &str,
         config: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<RegistryClient, String> {
+    ) -> Result<RegistryClient, ConfigError> {
         if url.contains('@') {
-            return Err(
-                "the schema registry URL must not contain credentials; set basic.auth.user.info instead".to_owned()
-            );
+            let reason = "the schema registry URL must not contain credentials; set basic.auth.user.info instead";
+            return Err(reason.into());
         }
 
         let Some(urls) = parse_urls(url) else {
-            return Err(format!(
+            let reason = format!(
                 "invalid schema registry URL {url}; expected http://HOST:PORT or https://HOST"
-            ));
+            );
+            return Err(reason.into());
         };
 
         let tls = if urls.iter().any(is_https) {
@@ -151,12 +145,12 @@ impl RegistryClient {
         subject: &str,
         kind: SchemaType,
         text: &str,
-    ) -> Result<i32, String> {
+    ) -> Result<i32, RegistryClientError> {
         let path = format!("/subjects/{}/versions", percent_encode(subject));
         let response = self.send_request(&path, Some((kind, text))).await?;
         response
             .and_then(|response| response.id)
-            .ok_or_else(|| self.error_message(&path, "endpoint not found"))
+            .ok_or_else(|| self.request_error(&path, RequestFailure::EndpointNotFound))
     }
 
     /// Returns the ID of a schema, or `None` if it is not registered under `subject`.
@@ -169,7 +163,7 @@ impl RegistryClient {
         subject: &str,
         kind: SchemaType,
         text: &str,
-    ) -> Result<Option<i32>, String> {
+    ) -> Result<Option<i32>, RegistryClientError> {
         let path = format!("/subjects/{}", percent_encode(subject));
         let response = self.send_request(&path, Some((kind, text))).await?;
         Ok(response.and_then(|response| response.id))
@@ -184,7 +178,7 @@ impl RegistryClient {
         &self,
         subject: &str,
         version: VersionSelector,
-    ) -> Result<Option<i32>, String> {
+    ) -> Result<Option<i32>, RegistryClientError> {
         let version = match version {
             VersionSelector::Latest => "latest".to_owned(),
             VersionSelector::Number(number) => number.to_string(),
@@ -200,7 +194,7 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if a request fails, or the schema or one of its references is invalid.
-    pub async fn schema_by_id(&self, id: i32) -> Result<Option<Schema>, String> {
+    pub async fn schema_by_id(&self, id: i32) -> Result<Option<Schema>, RegistryClientError> {
         self.fetch_schema(&format!("/schemas/ids/{id}")).await
     }
 
@@ -209,19 +203,16 @@ impl RegistryClient {
     /// # Errors
     ///
     /// See [`RegistryClient::schema_by_id`].
-    pub async fn schema_by_guid(&self, guid: Guid) -> Result<Option<Schema>, String> {
+    pub async fn schema_by_guid(&self, guid: Guid) -> Result<Option<Schema>, RegistryClientError> {
         self.fetch_schema(&format!("/schemas/guids/{guid}")).await
     }
 
-    async fn fetch_schema(&self, path: &str) -> Result<Option<Schema>, String> {
+    async fn fetch_schema(&self, path: &str) -> Result<Option<Schema>, RegistryClientError> {
         let Some(version) = self.send_request(path, None).await? else {
             return Ok(None);
         };
 
-        match self.parse_schema(path, version).await {
-            Ok(schema) => Ok(Some(schema)),
-            Err(SchemaError::Request(reason) | SchemaError::Invalid(reason)) => Err(reason),
-        }
+        self.parse_schema(path, version).await.map(Some)
     }
 
     /// Parses the schema in the response for `path`, after fetching its references.
@@ -229,26 +220,22 @@ impl RegistryClient {
         &self,
         path: &str,
         version: SchemaResponse,
-    ) -> Result<Schema, SchemaError> {
-        let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
+    ) -> Result<Schema, RegistryClientError> {
         let Some(text) = version.schema else {
-            return Err(SchemaError::Request(
-                self.error_message(path, "the response contains no schema"),
-            ));
+            return Err(self.request_error(path, RequestFailure::MissingSchema));
         };
-        let Some(kind) = kind else {
-            return Err(SchemaError::Invalid(
-                self.error_message(path, "the schema has an unknown type"),
-            ));
+        let Some(kind) = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"))
+        else {
+            return Err(self.request_error(path, RequestFailure::UnknownSchemaType));
         };
 
         let mut imports = Vec::new();
-        let mut left = MAX_REFERENCES;
-        self.fetch_references(&version.references, &mut imports, &mut left)
+        let mut requests_left = MAX_REFERENCES;
+        self.fetch_references(&version.references, &mut imports, &mut requests_left)
             .await?;
 
         Schema::parse(kind, &text, &imports)
-            .map_err(|invalid| SchemaError::Invalid(self.error_message(path, invalid)))
+            .map_err(|error| self.request_error(path, RequestFailure::InvalidSchema(error)))
     }
 
     /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
@@ -256,45 +243,38 @@ impl RegistryClient {
         &self,
         references: &[SchemaReference],
         imports: &mut Vec<ReferencedSchema>,
-        left: &mut usize,
-    ) -> Result<(), SchemaError> {
-        for SchemaReference {
-            name,
-            subject,
-            version,
-        } in references
-        {
-            if imports.iter().any(|known| known.name == *name) {
+        requests_left: &mut usize,
+    ) -> Result<(), RegistryClientError> {
+        for reference in references {
+            if imports.iter().any(|import| import.name == reference.name) {
                 continue;
             }
+
+            let subject = percent_encode(&reference.subject);
             let path = format!(
-                "/subjects/{}/versions/{version}?deleted=true",
-                percent_encode(subject)
+                "/subjects/{subject}/versions/{}?deleted=true",
+                reference.version
             );
-
-            if *left == 0 {
-                let reason = format!("a schema has more than {MAX_REFERENCES} references");
-                return Err(SchemaError::Invalid(self.error_message(&path, reason)));
+            if *requests_left == 0 {
+                let failure = RequestFailure::TooManyReferences {
+                    limit: MAX_REFERENCES,
+                };
+                return Err(self.request_error(&path, failure));
             }
-            *left -= 1;
+            *requests_left -= 1;
 
-            let response = self
-                .send_request(&path, None)
-                .await
-                .map_err(SchemaError::Request)?;
             let Some(SchemaResponse {
                 schema: Some(text),
-                references,
+                references: dependencies,
                 ..
-            }) = response
+            }) = self.send_request(&path, None).await?
             else {
-                let reason = "a schema references this subject version, which does not exist";
-                return Err(SchemaError::Request(self.error_message(&path, reason)));
+                return Err(self.request_error(&path, RequestFailure::MissingReference));
             };
 
-            Box::pin(self.fetch_references(&references, imports, left)).await?;
+            Box::pin(self.fetch_references(&dependencies, imports, requests_left)).await?;
             imports.push(ReferencedSchema {
-                name: name.clone(),
+                name: reference.name.clone(),
                 text,
             });
         }
@@ -311,7 +291,7 @@ impl RegistryClient {
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, RegistryClientError> {
         let (status, body) = self.exchange(method, path, body).await?;
         self.parse_response(path, status, &body)
     }
@@ -321,7 +301,7 @@ impl RegistryClient {
     /// # Errors
     ///
     /// Fails if the request fails or the registry rejects it.
-    pub async fn find(&self, path: &str) -> Result<Option<Value>, String> {
+    pub async fn find(&self, path: &str) -> Result<Option<Value>, RegistryClientError> {
         match self.exchange("GET", path, None).await? {
             (StatusCode::NOT_FOUND, _) => Ok(None),
             (status, body) => self.parse_response(path, status, &body).map(Some),
@@ -333,7 +313,7 @@ impl RegistryClient {
         &self,
         path: &str,
         posted: Option<(SchemaType, &str)>,
-    ) -> Result<Option<SchemaResponse>, String> {
+    ) -> Result<Option<SchemaResponse>, RegistryClientError> {
         let body = posted.map(|(kind, text)| json!({"schema": text, "schemaType": kind.name()}));
         let method = if body.is_some() { "POST" } else { "GET" };
 
@@ -349,12 +329,12 @@ impl RegistryClient {
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(StatusCode, Vec<u8>), String> {
+    ) -> Result<(StatusCode, Vec<u8>), RegistryClientError> {
         if let Some(registry) = &self.in_memory {
             return Ok(registry.respond(method, path, body));
         }
 
-        let mut response = Err(String::new());
+        let mut last_failure = None;
         let first = self.preferred.load(Ordering::Relaxed);
         for index in (first..self.urls.len()).chain(0..first) {
             let url = &self.urls[index];
@@ -363,31 +343,35 @@ impl RegistryClient {
             self.preferred
                 .store((index + 1) % self.urls.len(), Ordering::Relaxed);
 
-            // Repeating a deletion of `latest` would delete two versions, so send it only to an instance that responds.
+            // Repeating a deletion of `latest` would delete two versions, so send it only to an instance that responds,
+            // and never to a second one.
             let is_deletion = method == "DELETE";
-            if is_deletion {
-                response = self.exchange_with(url, "GET", "/", None).await;
-                if response.is_err() {
-                    continue;
+            if is_deletion && let Err(failure) = self.exchange_with(url, "GET", "/", None).await {
+                last_failure = Some(failure);
+                continue;
+            }
+
+            match self.exchange_with(url, method, path, body).await {
+                Err(failure) if !is_deletion => last_failure = Some(failure),
+                response => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return response.map_err(|failure| self.request_error(path, failure));
                 }
             }
-            response = self.exchange_with(url, method, path, body).await;
-            if response.is_ok() || is_deletion {
-                self.preferred.store(index, Ordering::Relaxed);
-                break;
-            }
         }
-        response
-            .map_err(|error| self.error_message(path, format!("{error}; check the registry URL")))
+
+        let failure = last_failure.expect("a client of a remote registry has at least one URL");
+        Err(self.request_error(path, failure))
     }
 
+    /// Sends one request to the instance at `url`, and returns the status and body of its response.
     async fn exchange_with(
         &self,
         url: &Uri,
         method: &str,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(StatusCode, Vec<u8>), String> {
+    ) -> Result<(StatusCode, Vec<u8>), RequestFailure> {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", url.to_string().trim_end_matches('/')))
@@ -397,7 +381,7 @@ impl RegistryClient {
         }
         let request = request
             .body(body.map(Value::to_string).unwrap_or_default())
-            .map_err(|error| error.to_string())?;
+            .map_err(RequestFailure::InvalidRequest)?;
 
         let tls = if is_https(url) {
             self.tls.clone()
@@ -406,7 +390,7 @@ impl RegistryClient {
         };
         let response = channel::fetch(tls, request, MAX_RESPONSE_BYTES)
             .await
-            .map_err(|error| error.to_string())?;
+            .map_err(RequestFailure::NoResponse)?;
         Ok((response.status(), response.into_body().into()))
     }
 
@@ -415,44 +399,42 @@ impl RegistryClient {
         path: &str,
         status: StatusCode,
         body: &[u8],
-    ) -> Result<T, String> {
+    ) -> Result<T, RegistryClientError> {
         match status {
-            StatusCode::OK => {
-                serde_json::from_slice(body).map_err(|reason| self.error_message(path, reason))
-            }
-            StatusCode::UNAUTHORIZED => {
-                Err(self.error_message(path, "set basic.auth.user.info to USER:PASSWORD"))
-            }
-            _ => Err(self.rejection_message(path, status, body)),
+            StatusCode::OK => serde_json::from_slice(body).map_err(|error| {
+                self.request_error(path, RequestFailure::MalformedResponse(error))
+            }),
+            StatusCode::UNAUTHORIZED => Err(self.request_error(path, RequestFailure::Unauthorized)),
+            _ => Err(self.rejection_error(path, status, body)),
         }
     }
 
-    fn rejection_message(&self, path: &str, status: StatusCode, body: &[u8]) -> String {
+    fn rejection_error(&self, path: &str, status: StatusCode, body: &[u8]) -> RegistryClientError {
         let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
 
         // Only a registry explains its errors in this format, so its URL is not in question.
         if json["error_code"].is_number()
             && let Some(message) = json["message"].as_str()
         {
-            return format!(
-                "the schema registry responded with {status}: {}",
-                excerpt(message)
-            );
+            let message = excerpt(message);
+            return RegistryClientError::Rejected { status, message };
         }
 
-        let text = excerpt(&String::from_utf8_lossy(body));
-        self.error_message(path, format!("{status}: {text}"))
+        let body = excerpt(&String::from_utf8_lossy(body));
+        self.request_error(path, RequestFailure::UnexpectedStatus { status, body })
     }
 
-    pub(crate) fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
+    pub(crate) fn request_error(&self, path: &str, failure: RequestFailure) -> RegistryClientError {
         let urls: Vec<String> = self
             .urls
             .iter()
             .map(|url| url.to_string().trim_end_matches('/').to_owned())
             .collect();
-        format!(
-            "request to the schema registry at {} failed for {path}: {reason}",
-            urls.join(",")
-        )
+
+        RegistryClientError::Request {
+            urls: urls.join(","),
+            path: path.to_owned(),
+            failure,
+        }
     }
 }

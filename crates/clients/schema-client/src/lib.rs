@@ -25,6 +25,7 @@
 //! ```
 
 mod avro;
+mod error;
 mod framing;
 mod http_client;
 mod in_memory;
@@ -33,6 +34,7 @@ mod protobuf;
 mod registry;
 
 pub use avro::AvroSerde;
+pub use error::{RegistryClientError, RequestFailure};
 pub use http_client::RegistryClient;
 pub use json_schema::JsonSchemaSerde;
 pub use protobuf::{Protobuf, ProtobufSerde};

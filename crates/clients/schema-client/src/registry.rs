@@ -2,7 +2,8 @@
 //!
 //! Only successes are cached, because a missing schema can be registered at any time.
 
-use crate::http_client::{RegistryClient, SchemaError, SchemaResponse};
+use crate::error::{RegistryClientError, RequestFailure};
+use crate::http_client::{RegistryClient, SchemaResponse};
 use config::Properties;
 use hyper::StatusCode;
 use parking_lot::Mutex;
@@ -60,7 +61,7 @@ impl SchemaRegistry {
     ///
     /// Fails if the URL is invalid.
     pub fn new(url: &str) -> Result<SchemaRegistry, ConfigError> {
-        let client = RegistryClient::new(url, &|_| None).map_err(ConfigError::from)?;
+        let client = RegistryClient::new(url, &|_| None)?;
 
         Ok(SchemaRegistry::with_client(client, true))
     }
@@ -88,7 +89,7 @@ impl SchemaRegistry {
         };
 
         let lookup = |name: &str| properties.get(name).map(str::to_owned);
-        let client = RegistryClient::new(url, &lookup).map_err(ConfigError::from)?;
+        let client = RegistryClient::new(url, &lookup)?;
 
         Ok(SchemaRegistry::with_client(client, registers_schemas))
     }
@@ -132,6 +133,8 @@ impl SchemaRegistry {
 }
 
 impl Shared {
+    /// Loads a writer's schema. An unknown or invalid schema is the record's fault, and a denial the configuration's.
+    /// Any other failure may be temporary.
     async fn fetch_schema(&self, reference: SchemaRef) -> Result<Arc<Schema>, SerdeError> {
         let (path, name) = match reference {
             SchemaRef::Id(id) => (format!("/schemas/ids/{id}"), id.to_string()),
@@ -139,7 +142,7 @@ impl Shared {
         };
 
         let response = self.client.exchange("GET", &path, None).await;
-        let (status, body) = response.map_err(SerdeError::Unavailable)?;
+        let (status, body) = response.map_err(|error| unavailable(&error))?;
         if error_code(&body) == Some(SCHEMA_NOT_FOUND) {
             return Err(SerdeError::InvalidData(format!(
                 "schema {name} is not registered"
@@ -148,17 +151,22 @@ impl Shared {
 
         let version = match self.client.parse_response(&path, status, &body) {
             Ok(version) => version,
-            Err(reason) if is_denied(status) => return Err(SerdeError::Misconfigured(reason)),
-            Err(reason) => return Err(SerdeError::Unavailable(reason)),
+            Err(error) if is_denied(status) => {
+                return Err(SerdeError::Misconfigured(error.to_string()));
+            }
+            Err(error) => return Err(unavailable(&error)),
         };
 
         match self.client.parse_schema(&path, version).await {
             Ok(schema) => Ok(Arc::new(schema)),
-            Err(SchemaError::Invalid(reason)) => Err(SerdeError::InvalidData(reason)),
-            Err(SchemaError::Request(reason)) => Err(SerdeError::Unavailable(reason)),
+            Err(error) if error.is_invalid_schema() => {
+                Err(SerdeError::InvalidData(error.to_string()))
+            }
+            Err(error) => Err(unavailable(&error)),
         }
     }
 
+    /// Registers a schema, or only looks it up if `auto.register.schemas` is false, and returns its ID.
     async fn fetch_id(&self, registration: &Registration) -> Result<i32, SerdeError> {
         let Registration {
             subject,
@@ -175,16 +183,14 @@ impl Shared {
         let request = json!({"schema": &**text, "schemaType": kind.name()});
 
         let response = self.client.exchange("POST", &path, Some(&request)).await;
-        let (status, body) = response.map_err(SerdeError::Unavailable)?;
+        let (status, body) = response.map_err(|error| unavailable(&error))?;
 
-        let reason = match self.client.parse_response(&path, status, &body) {
+        let error = match self.client.parse_response(&path, status, &body) {
             Ok(SchemaResponse { id: Some(id), .. }) => return Ok(id),
-            Ok(_) => self
-                .client
-                .error_message(&path, "the response contains no ID"),
-            Err(reason) => reason,
+            Ok(_) => self.client.request_error(&path, RequestFailure::MissingId),
+            Err(error) => error,
         };
-        let message = format!("cannot {action} the schema under subject {subject}: {reason}");
+        let message = format!("cannot {action} the schema under subject {subject}: {error}");
 
         // The schema is missing, incompatible or invalid, so repeating the request would not help.
         let is_rejected = error_code(&body).is_some()
@@ -211,11 +217,15 @@ fn error_code(body: &[u8]) -> Option<u64> {
     json["error_code"].as_u64()
 }
 
+fn unavailable(error: &RegistryClientError) -> SerdeError {
+    SerdeError::Unavailable(error.to_string())
+}
+
 /// Runs a request on a separate thread, because the caller may be on a Tokio runtime, which cannot be blocked on.
 fn block_on<T: Send, F: Future<Output = Result<T, SerdeError>>>(
     request: impl FnOnce() -> F + Send,
 ) -> Result<T, SerdeError> {
-    let unavailable = |error| {
+    let start_failure = |error| {
         SerdeError::Unavailable(format!(
             "cannot start a request to the schema registry: {error}"
         ))
@@ -225,7 +235,7 @@ fn block_on<T: Send, F: Future<Output = Result<T, SerdeError>>>(
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        let runtime = runtime.map_err(unavailable)?;
+        let runtime = runtime.map_err(start_failure)?;
 
         let finished =
             runtime.block_on(async { tokio::time::timeout(LOOKUP_TIMEOUT, request()).await });
@@ -237,7 +247,7 @@ fn block_on<T: Send, F: Future<Output = Result<T, SerdeError>>>(
 
     std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().name("schema-registry".to_owned());
-        let thread = builder.spawn_scoped(scope, run).map_err(unavailable)?;
+        let thread = builder.spawn_scoped(scope, run).map_err(start_failure)?;
 
         thread
             .join()

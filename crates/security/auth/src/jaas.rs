@@ -119,6 +119,7 @@ struct JaasTokenizer<'t> {
 }
 
 impl JaasTokenizer<'_> {
+    /// Reads the next token: a quoted value, `=`, `;` or a word. Returns `None` at the end of the text.
     fn next(&mut self) -> Result<Option<JaasToken>, ConfigError> {
         self.rest = self.rest.trim_start();
         let Some(first) = self.rest.chars().next() else {

@@ -117,6 +117,7 @@ impl BearerValidator {
         self.check_claims(&claims, now_ms)
     }
 
+    /// Checks the validity period, issuer and audience of a token whose signature is valid, and returns its subject.
     fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
         let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
         let expires_at_ms =
@@ -232,6 +233,7 @@ impl KeySet {
         }
     }
 
+    /// Succeeds if any key that matches the header's key ID and algorithm verifies `signature` over `signed`.
     fn verify_jwt_signature(
         &self,
         header: &Value,

@@ -343,20 +343,28 @@ impl AclIndex {
 
         let denied_names = resource_names(&denying, PatternType::Literal);
         let denied_prefixes = resource_names(&denying, PatternType::Prefixed);
-        for acl in allowing {
-            let is_denied_by_name =
-                acl.pattern == PatternType::Literal && denied_names.contains(&*acl.name);
-            let is_denied = is_denied_by_name
-                || denied_prefixes
-                    .iter()
-                    .any(|prefix| acl.name.starts_with(prefix));
-            if has_wildcard_name(acl) || !is_denied {
-                return true;
-            }
-        }
-
-        false
+        allowing
+            .iter()
+            .any(|acl| !is_fully_denied(acl, &denied_names, &denied_prefixes))
     }
+}
+
+/// Returns whether DENY ACLs for these names and prefixes forbid every resource that an ALLOW ACL matches.
+fn is_fully_denied(
+    allowing: &Acl,
+    denied_names: &BTreeSet<&str>,
+    denied_prefixes: &BTreeSet<&str>,
+) -> bool {
+    if has_wildcard_name(allowing) {
+        return false;
+    }
+    if allowing.pattern == PatternType::Literal && denied_names.contains(&*allowing.name) {
+        return true;
+    }
+
+    denied_prefixes
+        .iter()
+        .any(|prefix| allowing.name.starts_with(prefix))
 }
 
 fn has_wildcard_name(acl: &Acl) -> bool {

@@ -73,6 +73,8 @@ pub(crate) struct AclIndex {
 }
 
 impl AclIndex {
+    /// Indexes the ACLs of one resource type by their resource pattern, and links each prefix to the longest other
+    /// prefix that it starts with.
     pub(crate) fn from_acls<'a>(acls: impl Iterator<Item = &'a Arc<Acl>>) -> AclIndex {
         let mut index = AclIndex::default();
         let mut prefixes: BTreeMap<&str, RulesByPrincipal> = BTreeMap::new();

@@ -63,11 +63,10 @@ impl QuotaBudget {
         self.balance -= amount;
         let is_large_request = amount > balance_max;
         if self.balance < 0.0 && is_large_request {
-            let borrowed = std::mem::take(&mut self.burst_credit).min(-self.balance);
-            self.borrowed_credit += borrowed;
-            self.balance += borrowed;
+            self.borrow_burst_credit();
         }
 
+        // The budget is full again once the balance and the credit are at their maximum, and the loan is repaid.
         let missing =
             (balance_max - self.balance) + (credit_max - self.burst_credit) + self.borrowed_credit;
         self.full_at = now.plus(duration_from_seconds(missing / quota));
@@ -77,6 +76,14 @@ impl QuotaBudget {
         } else {
             duration_from_seconds(-self.balance / quota)
         }
+    }
+
+    /// Covers as much of a negative balance as the burst credit allows. This uses up the whole credit.
+    fn borrow_burst_credit(&mut self) {
+        let borrowed = self.burst_credit.min(-self.balance);
+        self.burst_credit = 0.0;
+        self.borrowed_credit += borrowed;
+        self.balance += borrowed;
     }
 
     fn refill(&mut self, earned: f64, balance_max: f64, credit_max: f64) {

@@ -79,6 +79,7 @@ impl<C> fmt::Debug for ReloadableTlsConfig<C> {
 }
 
 impl<C> ReloadableTlsConfig<C> {
+    /// Builds the first config from `settings.files` if they were read earlier, and otherwise from the files on disk.
     fn new(
         settings: TlsSettings,
         build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
@@ -106,14 +107,15 @@ impl<C> ReloadableTlsConfig<C> {
         })
     }
 
-    /// Reloads the files if any has changed.
+    /// Reloads the files if any has changed, or if the retry of a failed reload is due.
     fn reload_if_changed(&self) {
         let mut seen = self.file_states.lock();
         let provided = provided_files(&self.settings);
         let file_states = read_file_states(&self.settings, &provided);
 
         let retry_at = self.failure.lock().as_ref().map(|failure| failure.retry_at);
-        if *seen == file_states && retry_at.is_none_or(|at| Instant::now() < at) {
+        let is_retry_due = retry_at.is_some_and(|retry_at| Instant::now() >= retry_at);
+        if *seen == file_states && !is_retry_due {
             return;
         }
 

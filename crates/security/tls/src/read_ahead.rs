@@ -137,6 +137,8 @@ impl ReadAheadSocket {
 }
 
 impl AsyncRead for ReadAheadSocket {
+    /// Returns the bytes that were read ahead, if any. Otherwise reads a large block from the socket, and keeps what
+    /// does not fit into `buffer`.
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -8,11 +8,24 @@ use crate::store_files::StoreFiles;
 use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use types::ConfigError;
+
+/// The reason why another node would not accept a certificate.
+#[derive(Debug, thiserror::Error)]
+enum PeerRejection {
+    #[error("as a server's, {0}")]
+    AsServer(rustls::Error),
+    #[error("as a client's, {0}")]
+    AsClient(rustls::Error),
+    #[error(transparent)]
+    Settings(ConfigError),
+    #[error(transparent)]
+    Truststore(VerifierBuilderError),
+}
 
 /// The certificates of a keystore and a truststore, as they were loaded.
 #[derive(Debug)]
@@ -45,7 +58,8 @@ impl Certificates {
         })
     }
 
-    /// Checks that these certificates, which were loaded with `settings`, can replace `previous`.
+    /// Checks that these certificates, which were loaded with `settings`, can replace `previous`: a new certificate
+    /// must be valid and keep its names, and the nodes must still accept each other.
     pub(super) fn check_renewal(
         &self,
         previous: &Certificates,
@@ -64,15 +78,30 @@ impl Certificates {
 
         // If the truststore has rejected a valid certificate all along, the other nodes must use a different one.
         let was_accepted = previous.verify_as_peer(&previous.chain, settings).is_ok();
-        if !was_accepted && !has_expired(old) {
-            return Ok(());
+        let shares_truststore = was_accepted || has_expired(old);
+        if shares_truststore {
+            self.check_accepts_new_chain(settings)?;
+            self.check_accepts_old_chain(previous, settings)?;
         }
+        Ok(())
+    }
 
-        if let Err(reason) = self.verify_as_peer(&self.chain, settings) {
-            return Err(
-                format!("the other nodes would reject the new certificate: {reason}").into(),
-            );
-        }
+    /// Checks that nodes with this truststore accept this certificate.
+    fn check_accepts_new_chain(&self, settings: &TlsSettings) -> Result<(), ConfigError> {
+        self.verify_as_peer(&self.chain, settings)
+            .map_err(|reason| {
+                format!("the other nodes would reject the new certificate: {reason}").into()
+            })
+    }
+
+    /// Checks that this truststore accepts the certificates that other nodes may still use, for which the certificate
+    /// of `previous` stands in. `previous` must have one.
+    fn check_accepts_old_chain(
+        &self,
+        previous: &Certificates,
+        settings: &TlsSettings,
+    ) -> Result<(), ConfigError> {
+        let old = &previous.chain[0];
 
         // A self-signed certificate is its own CA, so it is replaced together with its entry in the truststore.
         let is_self_signed = previous
@@ -99,12 +128,14 @@ impl Certificates {
         &self,
         chain: &[CertificateDer<'static>],
         settings: &TlsSettings,
-    ) -> Result<(), String> {
+    ) -> Result<(), PeerRejection> {
         let Some((roots, trusted)) = &self.trusted else {
             return Ok(());
         };
         let (certificate, issuers) = chain.split_first().expect("the caller has a certificate");
-        let provider = settings.crypto_provider()?;
+        let provider = settings
+            .crypto_provider()
+            .map_err(PeerRejection::Settings)?;
         let now = UnixTime::now();
 
         // Only trust is verified here, so the host is a placeholder. `check_names` covers the names.
@@ -117,7 +148,7 @@ impl Certificates {
         let any_host = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
         server_verifier
             .verify_server_cert(certificate, issuers, &any_host, &[], now)
-            .map_err(|error| format!("as a server's, {error}"))?;
+            .map_err(PeerRejection::AsServer)?;
 
         if settings.client_auth == ClientAuth::None {
             return Ok(());
@@ -126,12 +157,12 @@ impl Certificates {
         let builder =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider);
         let client_verifier = ClientVerifier {
-            inner: builder.build().map_err(|error| error.to_string())?,
+            inner: builder.build().map_err(PeerRejection::Truststore)?,
             truststore_certificates: trusted.clone(),
         };
         client_verifier
             .verify_client_cert(certificate, issuers, now)
-            .map_err(|error| format!("as a client's, {error}"))?;
+            .map_err(PeerRejection::AsClient)?;
 
         Ok(())
     }

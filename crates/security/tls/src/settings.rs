@@ -117,24 +117,7 @@ impl TlsSettings {
         value: &dyn Fn(&str) -> Option<String>,
     ) -> Result<TlsSettings, ConfigError> {
         let value = |name: &str| value(name).filter(|value| !value.trim().is_empty());
-        let client_auth = match value("ssl.client.auth").as_deref() {
-            None | Some("none") => ClientAuth::None,
-            Some("requested") => ClientAuth::Requested,
-            Some("required") => ClientAuth::Required,
-            Some(other) => {
-                return Err(format!(
-                    "ssl.client.auth is {other}: expected none, requested or required"
-                )
-                .into());
-            }
-        };
-        let listed = |name: &str| -> Vec<String> {
-            value(name)
-                .iter()
-                .flat_map(|list| list.split(','))
-                .map(|word| word.trim().to_owned())
-                .collect()
-        };
+        let client_auth = parse_client_auth(value("ssl.client.auth").as_deref())?;
         // These are configs of nodes, so they must not restrict a client that lacks them.
         let is_allowed =
             |name: &str| value(name).is_none_or(|value| !value.eq_ignore_ascii_case("false"));
@@ -147,8 +130,8 @@ impl TlsSettings {
             keys: key_source(&value)?,
             truststore: parse_truststore(&value)?,
             client_auth,
-            versions: parse_tls_versions(&listed("ssl.enabled.protocols"))?,
-            cipher_suites: listed("ssl.cipher.suites"),
+            versions: parse_tls_versions(&split_list(value("ssl.enabled.protocols").as_deref()))?,
+            cipher_suites: split_list(value("ssl.cipher.suites").as_deref()),
             verify_hostname: true,
             kernel_tls_enabled: value("thalweg.ssl.kernel.enable")
                 .is_some_and(|value| value.eq_ignore_ascii_case("true")),
@@ -313,6 +296,26 @@ fn default_crypto_provider() -> CryptoProvider {
     provider
 }
 
+fn parse_client_auth(value: Option<&str>) -> Result<ClientAuth, ConfigError> {
+    match value {
+        None | Some("none") => Ok(ClientAuth::None),
+        Some("requested") => Ok(ClientAuth::Requested),
+        Some("required") => Ok(ClientAuth::Required),
+        Some(other) => {
+            Err(format!("ssl.client.auth is {other}: expected none, requested or required").into())
+        }
+    }
+}
+
+/// Returns the items of a comma-separated list, or none if the config is not set.
+fn split_list(list: Option<&str>) -> Vec<String> {
+    let Some(list) = list else {
+        return Vec::new();
+    };
+    list.split(',').map(|item| item.trim().to_owned()).collect()
+}
+
+/// Returns where the keystore is: inline PEM text, which takes precedence, or a file.
 fn key_source(
     value: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<StoreSettings>, ConfigError> {
@@ -464,6 +467,7 @@ fn certificate_expiries(
     Ok(expiries)
 }
 
+/// Builds a listener's rustls config that offers only these key exchange groups.
 fn server_config_with_curves(
     settings: &TlsSettings,
     curves: &[&'static dyn SupportedKxGroup],

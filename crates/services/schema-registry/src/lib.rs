@@ -24,7 +24,7 @@ pub use documented_router::DocumentedRouter;
 pub use follower::{CatchUpError, SchemaCache};
 use http_server::{Listener, Request, Response};
 use response_cache::ResponseCache;
-pub use schema_client::RegistryClient;
+pub use schema_client::{RegistryClient, RegistryClientError};
 use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use schema_formats::rest::{self, RequiredPermission, RouteOutcome};
 use serde_json::Value as Json;

@@ -207,7 +207,7 @@ fn validate(settings: &Properties) -> Result<(), InvalidProfile> {
 
     let config = |name: &str| settings.get(name).map(str::to_owned);
     if let Some(url) = settings.get(SCHEMA_REGISTRY_URL) {
-        RegistryClient::new(url, &config).map_err(ConfigError::from)?;
+        RegistryClient::new(url, &config)?;
     }
     ClientSecurity::read(&config)?;
     Ok(())

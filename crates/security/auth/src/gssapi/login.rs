@@ -157,6 +157,7 @@ fn choose_service_name(
     Ok(option.or(config).map(str::to_owned))
 }
 
+/// Checks that an option of Krb5LoginModule is known, that a flag is Boolean, and that no unsupported flag is true.
 fn check_option(name: &str, value: &str) -> Result<(), ConfigError> {
     if TEXT_OPTIONS.contains(&name) {
         return Ok(());

@@ -10,10 +10,22 @@ use crate::mapping_rules::{CaseConversion, expand_replacement};
 use regex::{Captures, Regex};
 use types::ConfigError;
 
-const RULE_SYNTAX: &str = "expected DEFAULT or RULE:[N:FORMAT](FILTER)s/PATTERN/REPLACEMENT/";
 /// Names that ACLs could not tell from the wildcard or from an unauthenticated client (attack S37 in
 /// `docs/internals/attacks.md`).
 const RESERVED_NAMES: [&str; 3] = ["", "*", "ANONYMOUS"];
+
+/// The reason why a rule is invalid.
+#[derive(Debug, thiserror::Error)]
+enum RuleError {
+    #[error("expected DEFAULT or RULE:[N:FORMAT](FILTER)s/PATTERN/REPLACEMENT/")]
+    Syntax,
+    #[error("unexpected `{suffix}` at the end: expected /L, /U or nothing")]
+    UnexpectedSuffix { suffix: String },
+    #[error("`${digits}` is not one of $0 to ${components}")]
+    UnknownParameter { digits: String, components: usize },
+    #[error(transparent)]
+    Pattern(regex::Error),
+}
 
 /// A listener's rules for mapping Kerberos principals.
 #[derive(Clone, Debug)]
@@ -129,13 +141,12 @@ fn split_principal(principal: &str) -> Option<Vec<&str>> {
 }
 
 impl CustomRule {
-    fn parse(text: &str) -> Result<CustomRule, String> {
-        let (components, rest) = text
-            .strip_prefix("RULE:[")
-            .and_then(|rest| rest.split_once(':'))
-            .ok_or(RULE_SYNTAX)?;
-        let components: usize = components.parse().map_err(|_| RULE_SYNTAX)?;
-        let (format, rest) = rest.split_once(']').ok_or(RULE_SYNTAX)?;
+    /// Parses `RULE:[N:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. Everything after the closing bracket is optional.
+    fn parse(text: &str) -> Result<CustomRule, RuleError> {
+        let rest = text.strip_prefix("RULE:[").ok_or(RuleError::Syntax)?;
+        let (components, rest) = rest.split_once(':').ok_or(RuleError::Syntax)?;
+        let components: usize = components.parse().map_err(|_| RuleError::Syntax)?;
+        let (format, rest) = rest.split_once(']').ok_or(RuleError::Syntax)?;
 
         let (filter, rest) = parse_filter(rest)?;
         let (substitution, rest) = parse_substitution(rest)?;
@@ -144,9 +155,8 @@ impl CustomRule {
             "L" => CaseConversion::Lower,
             "U" => CaseConversion::Upper,
             other => {
-                return Err(format!(
-                    "unexpected `{other}` at the end: expected /L, /U or nothing"
-                ));
+                let suffix = other.to_owned();
+                return Err(RuleError::UnexpectedSuffix { suffix });
             }
         };
 
@@ -159,6 +169,7 @@ impl CustomRule {
         })
     }
 
+    /// Returns the username if the rule applies. `parameters` are the principal's realm, followed by its components.
     fn apply(&self, parameters: &[&str]) -> Option<String> {
         let components = parameters.len() - 1;
         if components != self.components {
@@ -198,24 +209,24 @@ impl Substitution {
 }
 
 /// Parses an optional `(FILTER)` at the start of `text`. Returns it with the remaining text.
-fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), String> {
+fn parse_filter(text: &str) -> Result<(Option<Regex>, &str), RuleError> {
     let Some(rest) = text.strip_prefix('(') else {
         return Ok((None, text));
     };
 
-    let (pattern, rest) = rest.split_once(')').ok_or(RULE_SYNTAX)?;
+    let (pattern, rest) = rest.split_once(')').ok_or(RuleError::Syntax)?;
     let filter = compile(&format!("^(?:{pattern})$"))?;
     Ok((Some(filter), rest))
 }
 
 /// Parses an optional `s/PATTERN/REPLACEMENT/g` at the start of `text`. Returns it with the remaining text.
-fn parse_substitution(text: &str) -> Result<(Option<Substitution>, &str), String> {
+fn parse_substitution(text: &str) -> Result<(Option<Substitution>, &str), RuleError> {
     let Some(rest) = text.strip_prefix("s/") else {
         return Ok((None, text));
     };
 
-    let (pattern, rest) = rest.split_once('/').ok_or(RULE_SYNTAX)?;
-    let (replacement, rest) = rest.split_once('/').ok_or(RULE_SYNTAX)?;
+    let (pattern, rest) = rest.split_once('/').ok_or(RuleError::Syntax)?;
+    let (replacement, rest) = rest.split_once('/').ok_or(RuleError::Syntax)?;
     let substitution = Substitution {
         pattern: compile(pattern)?,
         replacement: replacement.to_owned(),
@@ -225,16 +236,16 @@ fn parse_substitution(text: &str) -> Result<(Option<Substitution>, &str), String
     Ok((Some(substitution), rest.strip_prefix('g').unwrap_or(rest)))
 }
 
-fn compile(pattern: &str) -> Result<Regex, String> {
+fn compile(pattern: &str) -> Result<Regex, RuleError> {
     // The `regex` crate matches in linear time, whatever the name (attack S35 in `docs/internals/attacks.md`).
-    Regex::new(pattern).map_err(|error| error.to_string())
+    Regex::new(pattern).map_err(RuleError::Pattern)
 }
 
 /// Splits a format into pairs of literal text and the index of the `$N` parameter that follows it, if any.
 fn parse_format(
     mut format: &str,
     components: usize,
-) -> Result<Vec<(String, Option<usize>)>, String> {
+) -> Result<Vec<(String, Option<usize>)>, RuleError> {
     let mut parts = Vec::new();
 
     while let Some((text, after)) = format.split_once('$') {
@@ -242,7 +253,10 @@ fn parse_format(
         let (digits, rest) = after.split_at(digit_count);
         let index = match digits.parse::<usize>() {
             Ok(index) if index <= components => index,
-            _ => return Err(format!("`${digits}` is not one of $0 to ${components}")),
+            _ => {
+                let digits = digits.to_owned();
+                return Err(RuleError::UnknownParameter { digits, components });
+            }
         };
 
         parts.push((text.to_owned(), Some(index)));

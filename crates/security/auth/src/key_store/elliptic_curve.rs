@@ -14,16 +14,22 @@ const PUBLIC_KEY_TAG: Tag = Tag::ContextSpecific {
 /// Returns the PKCS #8 `key` with the public key of its `certificate` added. Returns `None` unless `key` is an elliptic
 /// curve key without one. The TLS library checks that the two keys belong together.
 pub(super) fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    // PrivateKeyInfo is a sequence of version, algorithm and private key (RFC 5208).
+    const PRIVATE_KEY_INDEX: usize = 2;
+    // That private key is an ECPrivateKey: version, secret, and optional parameters and public key (RFC 5915).
+    const SECRET_INDEX: usize = 1;
+
     let point = elliptic_curve_public_key(certificate)?;
     let mut info = Vec::<Any>::from_der(key).ok()?;
-    let private_key = info
-        .get_mut(2)
-        .filter(|field| field.tag() == Tag::OctetString)?;
+    let private_key = info.get_mut(PRIVATE_KEY_INDEX)?;
+    if private_key.tag() != Tag::OctetString {
+        return None;
+    }
 
     let mut fields = Vec::<Any>::from_der(private_key.value()).ok()?;
-    let has_private_key = fields.get(1)?.tag() == Tag::OctetString;
+    let has_secret = fields.get(SECRET_INDEX)?.tag() == Tag::OctetString;
     let has_public_key = fields.iter().any(|field| field.tag() == PUBLIC_KEY_TAG);
-    if !has_private_key || has_public_key {
+    if !has_secret || has_public_key {
         return None;
     }
 

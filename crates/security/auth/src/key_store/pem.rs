@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use types::ConfigError;
 
+/// Reads PEM text that holds either one private key with its certificate chain, or only trusted certificates.
 pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
     let text = std::str::from_utf8(bytes).map_err(|_| "the file is not PEM text")?;
 

@@ -28,16 +28,11 @@ pub(super) fn read_store(
     for bag in &archive.keys {
         // A store with a single key does not have to mark which certificate belongs to the key. If none is marked, use
         // the first certificate.
-        let mut leaf_index = 0;
-        if let Some(key_id) = &bag.local_key_id {
-            let marked = archive
-                .certs
-                .iter()
-                .position(|cert| cert.local_key_id.as_ref() == Some(&key_id.0));
-            leaf_index = marked.unwrap_or(0);
-        }
-
-        let chain = match certificates.get(leaf_index) {
+        let marked_index = bag
+            .local_key_id
+            .as_ref()
+            .and_then(|key_id| find_certificate(&archive, &key_id.0));
+        let chain = match certificates.get(marked_index.unwrap_or(0)) {
             Some(leaf) => build_chain(leaf.clone(), &certificates),
             None => Vec::new(),
         };
@@ -47,8 +42,17 @@ pub(super) fn read_store(
         });
     }
 
+    // The certificates that belong to no key are the trusted ones.
     certificates.retain(|certificate| !keys.iter().any(|entry| entry.chain.contains(certificate)));
     Ok(KeyStore { keys, certificates })
+}
+
+/// Returns the index of the certificate that is marked as belonging to the key with `key_id`.
+fn find_certificate(archive: &Pkcs12Archive, key_id: &[u8]) -> Option<usize> {
+    archive
+        .certs
+        .iter()
+        .position(|cert| cert.local_key_id.as_deref() == Some(key_id))
 }
 
 /// Decrypts the keys and certificates of a store. `key_password` defaults to `password`.

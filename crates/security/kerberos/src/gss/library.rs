@@ -53,13 +53,13 @@ macro_rules! functions {
             ///
             /// # Safety
             /// `handle` must come from `dlopen` of [`LIBRARY_NAME`], and must never be closed.
-            unsafe fn resolve(handle: Handle) -> Result<Library, String> {
+            unsafe fn resolve(handle: Handle) -> Result<Library, LoadError> {
                 Ok(Library {
                     // SAFETY: the name ends in NUL, and the symbol is a function with the declared signature.
                     $($name: unsafe {
                         let symbol = libc::dlsym(handle, concat!(stringify!($name), "\0").as_ptr().cast());
                         if symbol.is_null() {
-                            return Err(format!("it has no function {}", stringify!($name)));
+                            return Err(LoadError::MissingFunction(stringify!($name)));
                         }
                         std::mem::transmute::<Handle, unsafe extern "C" fn($($type),*) $(-> $result)?>(symbol)
                     },)*
@@ -110,6 +110,16 @@ functions! {
     fn krb5_cc_destroy(context: Handle, cache: Handle) -> i32;
 }
 
+/// The reason why the library cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+enum LoadError {
+    /// `dlopen` has failed with this message from `dlerror`.
+    #[error("{0}")]
+    Open(String),
+    #[error("it has no function {0}")]
+    MissingFunction(&'static str),
+}
+
 /// Returns the library, and loads it on first use. A failure is not cached, so the library can be installed later.
 pub(super) fn library() -> Result<&'static Library, KerberosError> {
     static LIBRARY: OnceLock<Library> = OnceLock::new();
@@ -133,14 +143,13 @@ pub(super) fn library() -> Result<&'static Library, KerberosError> {
     Ok(LIBRARY.get_or_init(|| loaded))
 }
 
-fn open() -> Result<Library, String> {
+fn open() -> Result<Library, LoadError> {
     // SAFETY: the name ends in NUL, and the library's initializers have no preconditions.
     let handle = unsafe { libc::dlopen(LIBRARY_NAME.as_ptr(), libc::RTLD_NOW | libc::RTLD_LOCAL) };
     if handle.is_null() {
         // SAFETY: after a failed `dlopen`, `dlerror` returns a string that is valid until this thread's next such call.
-        return Err(unsafe { CStr::from_ptr(libc::dlerror()) }
-            .to_string_lossy()
-            .into_owned());
+        let reason = unsafe { CStr::from_ptr(libc::dlerror()) };
+        return Err(LoadError::Open(reason.to_string_lossy().into_owned()));
     }
 
     // SAFETY: the handle is from `dlopen` above, and nothing closes it.

@@ -4,7 +4,7 @@ use crate::registry::schema_cache::ParsedSchemaCache;
 use parking_lot::Mutex;
 use schema_formats::Schema;
 use schema_formats::registry::VersionSelector;
-use schema_registry::RegistryClient;
+use schema_registry::{RegistryClient, RegistryClientError};
 use sql_planner::{FormatError, SchemaToRegister};
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl RemoteRegistry {
 
 /// Runs a request on a separate thread, because the caller may be on a Tokio runtime, where blocking on another runtime
 /// is not allowed.
-fn block_on<T: Send, F: Future<Output = Result<T, String>>>(
+fn block_on<T: Send, F: Future<Output = Result<T, RegistryClientError>>>(
     request: impl FnOnce() -> F + Send,
 ) -> Result<T, FormatError> {
     let run = || {
@@ -51,6 +51,7 @@ fn block_on<T: Send, F: Future<Output = Result<T, String>>>(
         runtime
             .map_err(|error| format!("failed to start a request to the schema registry: {error}"))?
             .block_on(request())
+            .map_err(|error| error.to_string())
     };
     let result = std::thread::scope(|scope| scope.spawn(run).join());
     Ok(result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)

@@ -127,10 +127,14 @@ impl SchemaSource {
         }
 
         let schema = match (&self.registry, id) {
-            (Registry::Http(registry), SchemaId::Prefix(id)) => registry.schema_by_id(id).await,
-            (Registry::Http(registry), SchemaId::Header(guid)) => {
-                registry.schema_by_guid(guid).await
-            }
+            (Registry::Http(registry), SchemaId::Prefix(id)) => registry
+                .schema_by_id(id)
+                .await
+                .map_err(|error| error.to_string()),
+            (Registry::Http(registry), SchemaId::Header(guid)) => registry
+                .schema_by_guid(guid)
+                .await
+                .map_err(|error| error.to_string()),
             (Registry::Topic { snapshot, .. }, id) => {
                 find_in_state(&snapshot.state, id).map_err(|error| error.message)
             }
@@ -162,7 +166,7 @@ impl SchemaSource {
             Registry::Http(registry) => registry
                 .version_id(subject, version)
                 .await
-                .map_err(LookupError::Registry),
+                .map_err(|error| LookupError::Registry(error.to_string())),
             Registry::Topic { snapshot, .. } => {
                 let stored = snapshot.state.find_version(subject, version, false).ok();
                 Ok(stored.map(|stored| stored.id))
