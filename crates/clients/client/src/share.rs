@@ -158,8 +158,7 @@ impl ShareSession {
             self.has_in_flight_acks = !pending_acks.is_empty();
             requested.extend(pending_acks);
         } else if !pending_acks.is_empty() {
-            let code = ErrorCode::ShareSessionNotFound.code();
-            self.ack_error = Some(Error::broker("cannot acknowledge records", code, None));
+            self.ack_error = Some(acks_without_session());
         }
 
         fetch_topics(requested)
@@ -399,21 +398,15 @@ impl ShareConsumer {
     ///
     /// # Errors
     ///
-    /// Fails if a broker cannot be reached or rejects the final acknowledgments.
+    /// Fails if a broker cannot be reached, or if an acknowledgment since the last commit was rejected or lost, as in
+    /// [`ShareConsumer::commit`]. The records may then be redelivered.
     pub async fn leave(mut self) -> Result<(), Error> {
         self.wait_for_fetches().await?;
 
-        // Close every open session even if one fails, and keep the first error.
+        // Close every session even if one fails, and keep the first error.
         let mut result = Ok(());
         for (node, session) in std::mem::take(&mut self.sessions) {
-            // The session has not been opened, so there is nothing to close.
-            if session.epoch == INITIAL_EPOCH {
-                continue;
-            }
-
-            let outcome = self
-                .send_acks(node, FINAL_EPOCH, session.pending_acks)
-                .await;
+            let outcome = self.close_session(node, session).await;
             result = result.and(outcome);
         }
 
@@ -426,6 +419,22 @@ impl ShareConsumer {
         }
 
         result
+    }
+
+    /// Closes a session with its final acknowledgments. Fails if those, or any since the last commit, did not apply.
+    async fn close_session(&self, node: i32, session: ShareSession) -> Result<(), Error> {
+        let is_open = session.epoch != INITIAL_EPOCH;
+        if is_open {
+            self.send_acks(node, FINAL_EPOCH, session.pending_acks)
+                .await?;
+        } else if !session.pending_acks.is_empty() {
+            return Err(acks_without_session());
+        }
+
+        match session.ack_error {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Waits for in-flight fetches, since a session allows only one request at a time.
@@ -720,6 +729,12 @@ impl ShareConsumer {
     }
 }
 
+/// Returns the error for acknowledgments that cannot be sent, because their share session no longer exists.
+fn acks_without_session() -> Error {
+    let code = ErrorCode::ShareSessionNotFound.code();
+    Error::broker("cannot acknowledge records", code, None)
+}
+
 fn is_session_lost(error: &Error) -> bool {
     matches!(
         error.code(),
@@ -995,6 +1010,36 @@ mod tests {
                     consumer.commit().await.is_ok(),
                     "the loss should be reported once"
                 );
+            },
+        )
+        .await;
+    }
+
+    #[tokio::test]
+    async fn leave_reports_lost_acknowledgments() {
+        with_broker(
+            1,
+            |_| {},
+            async |client, _| {
+                // At epoch 1, a failed fetch loses the acknowledgments. Otherwise, they have no session to be sent in.
+                for epoch in [1, INITIAL_EPOCH] {
+                    let mut consumer =
+                        ShareConsumer::new(client.clone(), ShareConsumerOptions::default());
+                    let fetch = failed_fetch();
+                    let session = consumer.sessions.entry(1).or_default();
+                    session.epoch = epoch;
+                    for key in &fetch.partitions {
+                        let ranges =
+                            AcknowledgedRanges::from([(0, (0, AcknowledgeType::Accepted))]);
+                        session.pending_acks.insert(*key, ranges);
+                    }
+                    if epoch != INITIAL_EPOCH {
+                        session.take_fetch_topics(&fetch.partitions);
+                        consumer.in_flight_fetches.spawn(std::future::ready(fetch));
+                    }
+
+                    assert!(consumer.leave().await.is_err(), "at epoch {epoch}");
+                }
             },
         )
         .await;
