@@ -598,6 +598,11 @@ impl<K, V: Datum> VersionedState<K, V> {
         at: Timestamp,
     ) -> Option<bool> {
         let history_start = context.advance_clock(self.max_timestamp_clock, at) - self.history_ms;
+        // Kafka Streams writes a rejected version to the changelog too. A restore would bring it back, and compaction
+        // would keep it in place of the key's valid version.
+        if at.0 < history_start {
+            return None;
+        }
 
         let encoded_value = value.map(encode_datum);
         context.write_changelog(
@@ -607,9 +612,6 @@ impl<K, V: Datum> VersionedState<K, V> {
             at,
             Headers::NONE,
         );
-        if at.0 < history_start {
-            return None;
-        }
 
         let row = self.version_row_key(key, at);
         let rows = context.store_at_mut(self.rows.store);

@@ -68,3 +68,27 @@ fn undecodable_record_is_rejected_without_side_effects() {
         [5, 10]
     );
 }
+
+#[test]
+fn rejected_version_is_not_restored() {
+    let topology = Topology::build("app", |builder| {
+        let history = Duration::from_millis(10);
+        let prices = builder.versioned_table::<String, String>("prices", "versions", history);
+        let orders = builder.stream::<String, String>("orders");
+        orders
+            .join_table(&prices, |_, price| price.clone())
+            .to("out");
+    });
+    let mut driver = TestDriver::new(&topology.expect("the topology should be valid"));
+    driver.pipe_input::<String, String>("prices", "tea", "valid", 10);
+    driver.pipe_input::<String, String>("prices", "coffee", "advances the time", 100);
+    driver.pipe_input::<String, String>("prices", "tea", "too late", 50);
+
+    driver.restart().expect("the changelog should be readable");
+    driver.pipe_input::<String, String>("orders", "tea", "order", 100);
+
+    assert_eq!(
+        driver.read::<String, String>("out"),
+        [("tea".to_owned(), "valid".to_owned())]
+    );
+}
