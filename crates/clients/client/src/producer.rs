@@ -124,16 +124,8 @@ impl Producer {
             None => Identity::None,
         };
 
-        // A seed from the operating system would make simulations unrepeatable.
         let pool = client.new_pool();
-        let producer_id = match identity.start_sequence() {
-            Some(sequence) => {
-                let (id, _) = sequence.producer;
-                id.0
-            }
-            None => 0,
-        };
-        let seed = (u64::from(pool.number()) << 32) ^ producer_id as u64;
+        let seed = partitioner_seed(pool.number(), identity);
 
         let shared = Arc::new(Shared {
             accumulator: Mutex::new(Accumulator::new(
@@ -420,6 +412,19 @@ async fn idempotent_identity(client: &Client) -> Result<Identity, Error> {
 
     tracing::info!(%error, "producing without idempotence");
     Ok(Identity::None)
+}
+
+/// Returns a seed that differs between producers. One from the operating system would make simulations unrepeatable.
+fn partitioner_seed(pool_number: u32, identity: Identity) -> u64 {
+    let producer_id = match identity.start_sequence() {
+        Some(sequence) => {
+            let (id, _) = sequence.producer;
+            id.0
+        }
+        None => 0,
+    };
+
+    (u64::from(pool_number) << 32) ^ producer_id as u64
 }
 
 #[cfg(test)]

@@ -88,16 +88,10 @@ impl RowMap {
         let hash = hasher.hash_one(key);
         let existing = row_offsets.find_mut(hash, |&start| key_at(buffer, start) == key);
 
-        // The sorted index holds only the keys that are not deleted.
         if let Some(sorted_keys) = sorted_keys.get_mut() {
-            let was_live = existing
-                .as_deref()
-                .is_some_and(|&start| !read_header(buffer, start).is_deleted());
-            if parts.is_some() && !was_live {
-                sorted_keys.insert(Bytes::from_slice(key));
-            } else if parts.is_none() && was_live {
-                sorted_keys.remove(key);
-            }
+            let old_start = existing.as_deref().copied();
+            let was_live = old_start.is_some_and(|start| !read_header(buffer, start).is_deleted());
+            update_sorted_keys(sorted_keys, key, was_live, parts.is_some());
         }
 
         let Some(start) = existing else {
@@ -248,6 +242,20 @@ fn append_row(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usiz
     }
 
     start
+}
+
+/// Adds or removes `key`, so that the sorted index holds only the keys that are not deleted.
+fn update_sorted_keys(
+    sorted_keys: &mut BTreeSet<Bytes>,
+    key: &[u8],
+    was_live: bool,
+    is_live: bool,
+) {
+    if is_live && !was_live {
+        sorted_keys.insert(Bytes::from_slice(key));
+    } else if was_live && !is_live {
+        sorted_keys.remove(key);
+    }
 }
 
 /// Overwrites a row's value in place. Returns `false` if the new value does not fit.

@@ -527,19 +527,16 @@ impl Worker {
             now,
         )?;
 
-        let output_count_before = task.task.output().records().len();
-        let advanced = advance_clocks(
-            task,
-            self.event_time.as_deref_mut(),
-            &self.shared.topology,
-            &self.global_stores,
-            now,
-        );
-        // If this output or error causes a rollback, the last input record must not be blamed for it.
-        if advanced.is_err() || task.task.output().records().len() > output_count_before {
-            self.failure_tracker.has_clock_results = true;
-        }
-        let released = advanced.map_err(|error| task.task_error(error))?;
+        let released = self.failure_tracker.watch_clock_results(task, |task| {
+            let event_time = self.event_time.as_deref_mut();
+            advance_clocks(
+                task,
+                event_time,
+                &self.shared.topology,
+                &self.global_stores,
+                now,
+            )
+        })?;
 
         let counters = &self.shared.counters;
         counters.processed.add(processed as u64);
@@ -596,6 +593,22 @@ impl Worker {
 }
 
 impl FailureTracker {
+    /// Runs `advance`, which passes time to a task, and notes whether that has produced output or an error. If either
+    /// causes a rollback, the last input record must not be blamed for it.
+    fn watch_clock_results(
+        &mut self,
+        task: &mut ActiveTask,
+        advance: impl FnOnce(&mut ActiveTask) -> Result<usize, TaskError>,
+    ) -> Result<usize, Error> {
+        let output_count_before = task.task.output().records().len();
+        let advanced = advance(task);
+
+        if advanced.is_err() || task.task.output().records().len() > output_count_before {
+            self.has_clock_results = true;
+        }
+        advanced.map_err(|error| task.task_error(error))
+    }
+
     /// Processes a time slice of a task's records, and records the outcome. Returns the number of records processed.
     fn process_time_slice(
         &mut self,

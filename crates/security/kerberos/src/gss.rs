@@ -318,19 +318,22 @@ impl Credential {
             .iter()
             .map(|(_, value)| c_string(value))
             .collect::<Result<Vec<_>, _>>()?;
-        let pairs = store.iter().zip(&values).map(|((key, _), value)| KeyValue {
-            key: key.as_ptr(),
-            value: value.as_ptr(),
-        });
-        let pairs: Vec<KeyValue> = pairs.collect();
-        let store = Set {
+        let mut pairs = Vec::new();
+        for ((key, _), value) in store.iter().zip(&values) {
+            pairs.push(KeyValue {
+                key: key.as_ptr(),
+                value: value.as_ptr(),
+            });
+        }
+
+        let pair_set = Set {
             count: pairs.len() as u32,
             elements: pairs.as_ptr(),
         };
         let store_pointer = if pairs.is_empty() {
             null()
         } else {
-            &raw const store
+            &raw const pair_set
         };
 
         let mut credential = Credential {

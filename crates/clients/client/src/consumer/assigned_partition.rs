@@ -205,10 +205,10 @@ impl AssignedPartition {
             return;
         };
 
-        // A former leader lacks the newest records, and would report the position as out of range.
-        let is_stale =
-            !is_other_topic && (0..self.route.leader_epoch).contains(&partition.leader_epoch);
-        if !is_stale {
+        // A former leader lacks the newest records, and would report the position as out of range. A negative epoch is
+        // unknown, and the epochs of different topics are unrelated.
+        let has_older_epoch = (0..self.route.leader_epoch).contains(&partition.leader_epoch);
+        if is_other_topic || !has_older_epoch {
             self.set_route(Route {
                 topic_id: topic.id,
                 leader: partition.known_leader(),

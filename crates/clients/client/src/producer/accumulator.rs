@@ -163,6 +163,7 @@ impl Accumulator {
             return Err(error.clone());
         }
 
+        // The limits apply to the size of the record in a batch of its own.
         let mut own_batch = BatchBuilder::new(self.batch_options);
         let own_batch_bytes = own_batch.size_after_append(record);
         self.check_record_size(own_batch_bytes)?;
@@ -182,7 +183,8 @@ impl Accumulator {
             (None, None) => {
                 // Producers without an ID can have the same seed. The timestamp tells them apart.
                 let rng = || SeededRng::new(self.rng.next_u64() ^ record.timestamp.0 as u64);
-                Some(topic.sticky_partition(own_batch_bytes - BATCH_OVERHEAD, rng))
+                let record_bytes = own_batch_bytes - BATCH_OVERHEAD;
+                Some(topic.sticky_partition(record_bytes, rng))
             }
         };
         let Some(index) = index else {

@@ -415,8 +415,9 @@ impl SegmentedStore {
         // A key's rows are adjacent only within a segment, so each segment needs its own range scan.
         while start <= to {
             let next_segment_start = self.segment_start(self.segment_of(start).saturating_add(1));
+            let end = to.min(next_segment_start - 1);
             let first_key = self.row_key(key, start, &[]);
-            let last_key = self.row_key(key, to.min(next_segment_start - 1), &HIGHEST_SUFFIX);
+            let last_key = self.row_key(key, end, &HIGHEST_SUFFIX);
             rows.extend(context.store_at(self.store).range(&first_key, &last_key));
             start = next_segment_start;
 
