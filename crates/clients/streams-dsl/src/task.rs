@@ -24,6 +24,7 @@ use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 
 mod event_time;
+mod event_time_state;
 
 /// The stores of a topology's global tables, which every task reads.
 pub struct GlobalStores {
@@ -104,7 +105,7 @@ pub struct Task {
     operator_clocks: Vec<i64>,
     committed_clocks: Vec<i64>,
     operator_time: OperatorTime,
-    event_time: event_time::EventTimeState,
+    event_time: event_time_state::EventTimeState,
     output: Output,
     cache: Option<RecordCache>,
     dropped_records: u64,
@@ -147,7 +148,7 @@ impl Task {
             committed_clocks: operator_clocks.clone(),
             operator_clocks,
             operator_time: OperatorTime::Highest,
-            event_time: event_time::EventTimeState::default(),
+            event_time: event_time_state::EventTimeState::default(),
             output: Output::default(),
             cache: None,
             dropped_records: 0,

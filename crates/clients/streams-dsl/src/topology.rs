@@ -17,6 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use types::Timestamp;
 
+mod clock_allocation;
 mod event_time;
 
 /// An application's processing graph. Any number of tasks can be created from it, on any thread.
@@ -96,7 +97,7 @@ impl Topology {
         let mut graph = builder.graph.borrow_mut();
         let (nodes, schedules) = graph.write_nodes()?;
         check_stores(&graph)?;
-        let event_time_clocks = event_time::allocate_clocks(&mut graph)?;
+        let event_time_clocks = clock_allocation::allocate_clocks(&mut graph)?;
 
         let full_name = |topic: &TopologyTopic| -> Arc<str> {
             if topic.internal {

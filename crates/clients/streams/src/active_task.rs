@@ -24,6 +24,10 @@ pub(crate) type RecordPosition = (usize, i32, i64);
 /// Records whose processing has failed, each with the reason.
 pub(crate) type FailedRecords = BTreeMap<RecordPosition, String>;
 
+/// A thread's active tasks. Tasks are boxed to save memory, because each `BTreeMap` node reserves space for several
+/// values even if it holds only one.
+pub(crate) type ActiveTasks = BTreeMap<TaskId, Box<ActiveTask>>;
+
 /// A fetched record waiting to be processed. Its key and value share one allocation.
 struct QueuedRecord {
     offset: i64,

@@ -4,7 +4,10 @@
 //! If any thread fails, all threads stop, because the failed thread's tasks would also fail on another thread.
 
 use crate::error::Error;
-use crate::worker::{SharedAppState, Worker, global_tables, remote_queries, wait_for_stop};
+use crate::worker::global_table_updates::update_global_tables;
+use crate::worker::shared_state::SharedAppState;
+use crate::worker::stop_signal::wait_for_stop;
+use crate::worker::{Worker, remote_queries};
 use client::Client;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -183,10 +186,11 @@ async fn run_background(
         }
     };
 
+    let has_global_tables = !shared.global_tables.is_empty();
     tokio::select! {
         biased;
         () = wait_for_stop(&mut stop) => Ok(()),
-        never = global_tables::update_global_tables(shared, client.clone()), if !shared.global_tables.is_empty() => match never? {},
+        never = update_global_tables(shared, client.clone()), if has_global_tables => match never? {},
         never = serve_queries => match never {},
     }
 }

@@ -5,49 +5,46 @@
 //! rebalances and error recovery therefore all go through [`Worker::open_assigned_tasks`], which reads the current
 //! state from the group and the changelogs.
 
+mod changelog_records;
 mod commit;
 mod event_time;
 mod failure_tracker;
+pub(crate) mod global_table_updates;
 pub(crate) mod global_tables;
 pub(crate) mod handle;
 mod membership;
 mod open;
+pub(crate) mod query_channel;
 pub(crate) mod remote_queries;
 mod restore;
+pub(crate) mod shared_state;
 mod sink_topics;
 mod standbys;
+pub(crate) mod stop_signal;
 mod streams_group;
 mod timestamp_limits;
 
+use crate::active_task::ActiveTasks;
 use crate::active_task::{ActiveTask, PENDING_OUTPUT_BYTES_MAX};
-use crate::app_state::StateTracker;
-use crate::assignor::{SubscriptionInfo, TaskAssignor};
 use crate::error::Error;
-use crate::metrics::MetricCounters;
-use crate::options::StreamsOptions;
-use crate::resolved_topology::ResolvedTopology;
-use crate::source_topics::SourceTopicIds;
-use crate::state_dir::StateDir;
-use crate::stores::StoreManager;
 use crate::task_id::TaskId;
 use crate::time;
-use crate::worker::global_tables::GlobalTables;
-use crate::worker::remote_queries::RemoteQueryChannel;
+use crate::worker::shared_state::SharedAppState;
+use crate::worker::stop_signal::wait_for_stop;
 use client::{
     Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Producer, Start,
 };
 use failure_tracker::FailureTracker;
 use membership::ThreadMembership;
-use parking_lot::Mutex;
 use standbys::StandbyTasks;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use streams_dsl::{GlobalStores, TaskError, Topology};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use types::{Timestamp, Uuid};
+use types::Timestamp;
 
 /// Number of records that a task processes before the next task runs.
 const RECORDS_PER_TIME_SLICE: usize = 1_000;
@@ -56,7 +53,7 @@ const MAX_BUFFERED_RECORDS: usize = 10_000;
 /// How often tasks are passed the wall-clock time.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a recoverable error, before rejoining the group.
-pub(crate) const RECOVERY_BACKOFF: Duration = Duration::from_millis(100);
+const RECOVERY_BACKOFF: Duration = Duration::from_millis(100);
 /// Backoff after a serde's service has failed. Such an outage is longer than a change of leader, and each attempt
 /// rejoins the group.
 const SERDE_OUTAGE_BACKOFF: Duration = Duration::from_secs(1);
@@ -70,68 +67,6 @@ const PROTOCOL_SWITCH_TIMEOUT: Duration = Duration::from_secs(90);
 const PROTOCOL_SWITCH_BACKOFF: Duration = Duration::from_secs(1);
 /// How long members may take to revoke their tasks in a rebalance (`max.poll.interval.ms`).
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// State shared by all threads of an application.
-pub(crate) struct SharedAppState {
-    pub(crate) application: String,
-    pub(crate) topology: Arc<Topology>,
-    pub(crate) resolved_topology: ResolvedTopology,
-    pub(crate) options: StreamsOptions,
-    pub(crate) stores: Arc<StoreManager>,
-    pub(crate) global_tables: GlobalTables,
-    /// The application's internal topics by name, each with an ID that changes when its records are replaced.
-    pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
-    pub(crate) source_topic_ids: SourceTopicIds,
-    /// The tasks whose state is up to date in this process.
-    pub(crate) running_tasks: Mutex<BTreeSet<TaskId>>,
-    /// `None` unless [`StreamsOptions::serve_remote_queries`] is set.
-    pub(crate) remote_queries: Option<RemoteQueryChannel>,
-    pub(crate) counters: Arc<MetricCounters>,
-    pub(crate) state_tracker: Arc<StateTracker>,
-    pub(crate) paused_rx: watch::Receiver<bool>,
-    /// The state directory, which identifies this process across restarts.
-    pub(crate) state_dir: Arc<StateDir>,
-}
-
-impl SharedAppState {
-    /// Returns the options common to all of the application's consumers.
-    pub(crate) fn consumer_options(&self) -> ConsumerOptions {
-        let budget = self.options.memory_budget();
-
-        ConsumerOptions {
-            isolation: self.options.isolation(),
-            max_bytes: budget.fetch_bytes(),
-            max_decompressed_bytes: budget.decompressed_bytes(),
-            ..ConsumerOptions::default()
-        }
-    }
-
-    fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
-        let subscription = SubscriptionInfo {
-            process: self.state_dir.process_id(),
-            stored: self.stores.task_offset_sums()?,
-        };
-        Ok(Box::new(TaskAssignor::new(
-            &self.resolved_topology,
-            self.topology.topics(),
-            self.options.standby_replicas,
-            subscription,
-        )))
-    }
-
-    /// Returns a thread's ID in the group, which is also its transactional ID.
-    fn thread_id(&self, number: usize) -> String {
-        format!(
-            "{}-{}-{number}",
-            self.application,
-            self.state_dir.process_id()
-        )
-    }
-}
-
-/// A thread's active tasks. Tasks are boxed to save memory, because each `BTreeMap` node reserves space for several
-/// values even if it holds only one.
-pub(crate) type ActiveTasks = BTreeMap<TaskId, Box<ActiveTask>>;
 
 /// The reason why a thread stopped processing.
 enum ExitReason {
@@ -654,11 +589,4 @@ fn advance_clocks(
 
     task.task.advance_wall_clock(globals, now)?;
     Ok(released)
-}
-
-/// Waits until the application is asked to stop.
-pub(crate) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
-    if stop.wait_for(|stop| *stop).await.is_err() {
-        tracing::debug!("the application exited without sending a stop signal");
-    }
 }

@@ -13,47 +13,12 @@ use crate::runtime::source::InputRecord;
 use crate::runtime::state::decode_error;
 use crate::skipped::Skipped;
 use crate::store::Row;
+use crate::task::event_time_state::{BufferKey, HeldWatermark, TaskBuffer};
 use std::ops::Bound;
 use types::Timestamp;
 
-/// The key of a buffered record: its order time and its offset, both big-endian.
-type BufferKey = [u8; 16];
-
-/// The event-time state of a task that is not committed, because it can be derived again.
-#[derive(Default)]
-pub(super) struct EventTimeState {
-    /// The task's reorder buffers in order of precedence.
-    buffers: Vec<TaskBuffer>,
-    held_watermark: Option<HeldWatermark>,
-    last_event_time: Option<Timestamp>,
-}
-
-/// One of a task's reorder buffers.
-struct TaskBuffer {
-    spec: ReorderBuffer,
-    /// No row has a lower key. Scans start here, so that they need not step over the rows that were deleted earlier.
-    scan_start: BufferKey,
-}
-
-/// A watermark that waits for the reorder buffers.
-#[derive(Clone, Copy)]
-struct HeldWatermark {
-    watermark: i64,
-    /// The order time up to which the buffers must be emptied before the watermark applies.
-    buffered_until: i64,
-}
-
 /// The value of the clock [`EventTimeClocks::newest_buffered`] while the buffers are empty.
 const NOTHING_BUFFERED: i64 = -1;
-
-impl EventTimeState {
-    pub(super) fn abort(&mut self) {
-        for buffer in &mut self.buffers {
-            buffer.scan_start = BufferKey::default();
-        }
-        self.held_watermark = None;
-    }
-}
 
 fn buffer_key(incoming: InputRecord<'_>) -> BufferKey {
     let mut key = BufferKey::default();

@@ -3,11 +3,12 @@
 //! Changes are written to the local stores only after the commit has succeeded on the cluster. A store therefore never
 //! contains uncommitted data, and a store that falls behind catches up by replaying its changelog.
 
-use super::{SharedAppState, Worker};
+use super::Worker;
 use crate::dead_letters::{DeadLetter, ErrorPolicy, FailureKind};
 use crate::error::Error;
 use crate::options::ProcessingGuarantee;
 use crate::task_id::TaskId;
+use crate::worker::shared_state::SharedAppState;
 use crate::{offset_metadata, time, topics};
 use client::{
     Admin, Client, CommittedOffset, FailurePolicy, Producer, ProducerOptions, ProducerRecord,
@@ -16,6 +17,7 @@ use client::{
 use record::Header;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use streams_dsl::TaskError;
 use tokio::time::{Duration, Instant};
 use types::Timestamp;
 
@@ -86,6 +88,39 @@ impl Worker {
         self.send_dead_letters(id).await?;
 
         self.send_output_records(id).await
+    }
+
+    /// Completes the destinations of a task's output. It runs before any of that output is sent, so that a record
+    /// without a valid destination causes no duplicates.
+    async fn route_task_output(&mut self, id: TaskId) -> Result<(), Error> {
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(());
+        };
+
+        let mut counts = BTreeMap::new();
+        for topic in task.task.unrouted_topics() {
+            // Boxed, because few applications need this large future.
+            let lookup = Box::pin(self.sink_topics.partition_count(
+                &self.client,
+                &self.shared,
+                &topic,
+            ));
+
+            // One missing topic fails the whole output, so the rest need no requests.
+            let Some(count) = lookup.await? else {
+                let reason = format!(
+                    "topic {} does not exist, or this application may not use it",
+                    topic.name
+                );
+                return Err(task.task_error(TaskError::Result(reason)));
+            };
+            counts.insert(topic.name, count);
+        }
+
+        self.failure_tracker.catch_panic(id, || {
+            let routed = task.task.route_output(|topic| counts[topic]);
+            routed.map_err(|error| task.task_error(error))
+        })
     }
 
     /// Produces a task's output records, and remembers the last delivery to each changelog.

@@ -7,7 +7,7 @@
 //!
 //! The same limit keeps transactions within their timeout when output is slow, for example under a producer quota.
 
-use super::ActiveTasks;
+use crate::active_task::ActiveTasks;
 use crate::active_task::{FailedRecords, RecordPosition};
 use crate::dead_letters::ErrorPolicy;
 use crate::error::Error;

@@ -1,21 +1,13 @@
 //! Global tables. A process reads all partitions of their topics to the end before its tasks start, and then follows
 //! new records. All threads share one copy of each table.
 
-use crate::active_task::copy_headers;
 use crate::error::Error;
 use crate::resolved_topology::ResolvedTopology;
-use crate::source_topics::is_from_new_topic;
 use crate::stores::{GlobalStore, StoreManager};
-use crate::worker::SharedAppState;
-use client::{
-    Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,
-    TopicMetadata,
-};
+use client::{Client, Isolation, TopicMetadata};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::{GlobalStores, InputRecord, StateStore, Topology};
+use streams_dsl::{GlobalStores, StateStore, Topology};
 use tokio::sync::watch;
 use types::Offset;
 
@@ -25,15 +17,15 @@ const LATEST_TIMESTAMP: i64 = -1;
 /// The global tables of an application.
 pub(crate) struct GlobalTables {
     /// The tables by store name.
-    tables: BTreeMap<String, GlobalTable>,
-    is_read: watch::Sender<bool>,
+    pub(super) tables: BTreeMap<String, GlobalTable>,
+    pub(super) is_read: watch::Sender<bool>,
 }
 
-struct GlobalTable {
-    topic: Arc<str>,
-    store: GlobalStore,
+pub(super) struct GlobalTable {
+    pub(super) topic: Arc<str>,
+    pub(super) store: GlobalStore,
     /// The end offset of each partition when the application started.
-    startup_end_offsets: Vec<Offset>,
+    pub(super) startup_end_offsets: Vec<Offset>,
 }
 
 impl GlobalTables {
@@ -95,7 +87,11 @@ impl GlobalTables {
     }
 
     /// Returns the global stores, set up to apply records from the given partition of their topics.
-    fn stores_for_partition(&self, topology: &Topology, partition: usize) -> GlobalStores {
+    pub(super) fn stores_for_partition(
+        &self,
+        topology: &Topology,
+        partition: usize,
+    ) -> GlobalStores {
         GlobalStores::new(topology, |name| {
             self.tables[name].store.for_partition(partition)
         })
@@ -121,105 +117,4 @@ async fn end_offsets(
         .iter()
         .map(|partition| Offset(ends[partition]))
         .collect())
-}
-
-/// Keeps the global tables up to date, forever. Announces when they have reached the end offsets seen at startup.
-pub(crate) async fn update_global_tables(
-    shared: &SharedAppState,
-    client: Client,
-) -> Result<Infallible, Error> {
-    let options = ConsumerOptions {
-        offset_reset: OffsetResetPolicy::Earliest,
-        ..shared.consumer_options()
-    };
-    let mut consumer = Consumer::new(client, options);
-
-    let mut behind = assign_partitions(&shared.global_tables, &mut consumer).await?;
-
-    let mut stores_by_partition = BTreeMap::new();
-    loop {
-        behind.retain(|(topic, partition, end)| {
-            consumer
-                .position(topic, *partition)
-                .is_some_and(|position| position < *end)
-        });
-        if behind.is_empty() {
-            shared.global_tables.is_read.send_replace(true);
-        }
-
-        for records in poll_with_retries(&mut consumer).await? {
-            if is_from_new_topic(&records) {
-                return Err(Error::State(format!(
-                    "topic {} was deleted and created again; restart the application to load its global table again",
-                    records.topic
-                )));
-            }
-
-            let partition = records.partition.unsigned_abs() as usize;
-            let stores = stores_by_partition.entry(partition).or_insert_with(|| {
-                shared
-                    .global_tables
-                    .stores_for_partition(&shared.topology, partition)
-            });
-            apply_records(shared, stores, &records)?;
-        }
-    }
-}
-
-/// Makes `consumer` read each partition from where its store ends. Returns the topic, the partition and its end offset
-/// at startup.
-async fn assign_partitions<'t>(
-    global_tables: &'t GlobalTables,
-    consumer: &mut Consumer,
-) -> Result<Vec<(&'t str, i32, i64)>, Error> {
-    let mut assigned = Vec::new();
-    for table in global_tables.tables.values() {
-        for (partition, end) in (0_i32..).zip(&table.startup_end_offsets) {
-            let start = match table.store.resume_offset(partition.unsigned_abs() as usize) {
-                Offset(offset) if offset > 0 => Start::Offset(offset),
-                _ => Start::Earliest,
-            };
-            consumer.assign(&table.topic, partition, start).await?;
-            assigned.push((&*table.topic, partition, end.0));
-        }
-    }
-    Ok(assigned)
-}
-
-/// Waits for records, retrying while a broker is unavailable.
-async fn poll_with_retries(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
-    loop {
-        match consumer.poll().await.map_err(Error::from) {
-            Err(error) if error.is_recoverable() => {
-                tracing::warn!(%error, "failed to update global tables; retrying");
-                tokio::time::sleep(crate::worker::RECOVERY_BACKOFF).await;
-            }
-            polled => return polled,
-        }
-    }
-}
-
-fn apply_records(
-    shared: &SharedAppState,
-    stores: &mut GlobalStores,
-    records: &PartitionRecords,
-) -> Result<(), Error> {
-    let topic = shared.resolved_topology.topic_indexes[&records.topic];
-
-    let mut count = 0;
-    records.for_each(&mut |record| {
-        let input = InputRecord {
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key,
-            value: record.value,
-            headers: &copy_headers(record),
-        };
-        stores.process(topic, input);
-        count += 1;
-        ControlFlow::Continue(())
-    })?;
-
-    shared.counters.restored.add(count);
-    shared.stores.check_disk_error()
 }

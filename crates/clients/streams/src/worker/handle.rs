@@ -4,7 +4,8 @@ use crate::app_state::{AppState, StateTracker};
 use crate::error::Error;
 use crate::metrics::{MetricCounters, Metrics};
 use crate::task_id::TaskId;
-use crate::worker::SharedAppState;
+use crate::worker::query_channel::RemoteQuery;
+use crate::worker::shared_state::SharedAppState;
 use client::partition_for_key;
 use parking_lot::Mutex;
 use std::borrow::Cow;
@@ -347,13 +348,3 @@ fn local_rows(shared: &SharedAppState, task: TaskId, store: &str) -> Option<Box<
 
     shared.stores.committed_rows(task, store)
 }
-
-/// A query from this process to another instance.
-pub(crate) struct RemoteQuery {
-    pub(crate) store: String,
-    pub(crate) key: Vec<u8>,
-    pub(crate) response_tx: oneshot::Sender<RawQueryResult>,
-}
-
-/// A stored row, prefixed with its timestamp, or `None` if the key is absent.
-pub(crate) type RawQueryResult = Option<Vec<u8>>;

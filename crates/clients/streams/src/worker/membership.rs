@@ -21,13 +21,12 @@
 //! In a streams group, the coordinator responds immediately but assigns no tasks yet. The thread then processes all
 //! tasks until its member epoch changes.
 
-use super::{
-    PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, SharedAppState, Worker,
-    wait_for_stop,
-};
+use super::{PROTOCOL_SWITCH_BACKOFF, PROTOCOL_SWITCH_TIMEOUT, REBALANCE_TIMEOUT, Worker};
 use crate::error::Error;
 use crate::options::{GroupProtocol, ProcessingGuarantee};
 use crate::task_id::TaskId;
+use crate::worker::shared_state::SharedAppState;
+use crate::worker::stop_signal::wait_for_stop;
 use client::{
     Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer,
     StreamsMembership,

@@ -7,8 +7,10 @@
 
 use crate::error::Error;
 use crate::topics;
-use crate::worker::SharedAppState;
-use crate::worker::handle::{RawQueryResult, RemoteQuery, read_committed_row};
+use crate::worker::handle::read_committed_row;
+use crate::worker::query_channel::{MAX_PENDING_QUERIES, RemoteQueryChannel};
+use crate::worker::query_channel::{RawQueryResult, RemoteQuery};
+use crate::worker::shared_state::SharedAppState;
 use client::{
     Client, Consumer, ConsumerOptions, OffsetResetPolicy, Producer, ProducerOptions,
     ProducerRecord, Start,
@@ -18,7 +20,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::time::Duration;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use types::ErrorCode;
 
 /// Suffix of the query topic's name, which starts with the application ID.
@@ -29,30 +31,11 @@ const TOPIC_CONFIGS: [(&str, &str); 3] = [
     ("segment.ms", "60000"),
     ("message.timestamp.type", "LogAppendTime"),
 ];
-/// The size limit of two queues: the queries that have not been sent yet, and those that are waiting for a response. A
-/// query that does not fit is retried later.
-const MAX_PENDING_QUERIES: usize = 1_024;
 /// Backoff after an error on the query topic.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The length of the query ID at the start of each record key. The ID consists of the querying process's ID, the offset
 /// at which that process started reading the query topic, and a sequence number.
 const ID_BYTES: usize = 16 + 8 + 8;
-
-/// The channel that carries queries from the application's threads to [`serve_remote_queries`].
-pub(crate) struct RemoteQueryChannel {
-    pub(crate) sender: mpsc::Sender<RemoteQuery>,
-    receiver: Mutex<mpsc::Receiver<RemoteQuery>>,
-}
-
-impl RemoteQueryChannel {
-    pub(crate) fn new() -> RemoteQueryChannel {
-        let (sender, unsent) = mpsc::channel(MAX_PENDING_QUERIES);
-        RemoteQueryChannel {
-            sender,
-            receiver: Mutex::new(unsent),
-        }
-    }
-}
 
 /// Returns the name of an application's query topic.
 pub(crate) fn query_topic_name(application: &str) -> String {

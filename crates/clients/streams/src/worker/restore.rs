@@ -1,15 +1,13 @@
 //! State restoration: each store replays its changelog from its current offset to the end offset at the time the task
 //! was opened.
 
-use super::{ActiveTasks, SharedAppState, Worker, wait_for_stop};
-use crate::active_task::{ActiveTask, copy_headers};
+use super::Worker;
 use crate::error::Error;
-use crate::task_id::TaskId;
-use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
+use crate::worker::changelog_records::apply_changelog_records;
+use crate::worker::stop_signal::wait_for_stop;
+use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, Start};
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::InputRecord;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::Offset;
@@ -112,60 +110,4 @@ fn unassign_restored(consumer: &mut Consumer, behind: &mut RestoringChangelogs) 
         }
         is_behind
     });
-}
-
-/// Applies changelog records to their tasks' stores and returns the number of records.
-pub(super) fn apply_changelog_records(
-    shared: &SharedAppState,
-    tasks: &mut ActiveTasks,
-    polled: Vec<PartitionRecords>,
-) -> Result<u64, Error> {
-    let mut count = 0;
-    for records in polled {
-        let changelog = shared.resolved_topology.topic_indexes[&records.topic];
-        let id = TaskId {
-            subtopology: shared.resolved_topology.subtopology_by_changelog[&changelog],
-            partition: records.partition,
-        };
-        let Some(task) = tasks.get_mut(&id) else {
-            continue;
-        };
-
-        count += restore_store(task, changelog, &records)?;
-    }
-
-    shared.counters.restored.add(count);
-    Ok(count)
-}
-
-/// Applies records of `changelog` to a task's store and commits the store. Returns the number of records.
-fn restore_store(
-    task: &mut ActiveTask,
-    changelog: usize,
-    records: &PartitionRecords,
-) -> Result<u64, Error> {
-    let mut count = 0;
-    let mut outcome = Ok(());
-    records.for_each(&mut |record| {
-        let input = InputRecord {
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key,
-            value: record.value,
-            headers: &copy_headers(record),
-        };
-        count += 1;
-        outcome = task.task.restore(changelog, input);
-        if outcome.is_ok() {
-            ControlFlow::Continue(())
-        } else {
-            ControlFlow::Break(())
-        }
-    })?;
-    outcome.map_err(|error| task.task_error(error))?;
-
-    task.changelog_end_offsets
-        .insert(changelog, Offset(records.next_offset()));
-    task.commit_local_state();
-    Ok(count)
 }

@@ -1,12 +1,11 @@
-//! Looks up the topics of sinks with a partitioner or with dynamic topics, and routes their records.
+//! Looks up the topics of sinks with a partitioner or with dynamic topics.
 
-use super::{SharedAppState, Worker};
 use crate::error::Error;
-use crate::task_id::TaskId;
+use crate::worker::shared_state::SharedAppState;
 use client::Client;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use streams_dsl::{SinkTopic, TaskError};
+use streams_dsl::SinkTopic;
 use tokio::time::Instant;
 use types::ErrorCode;
 
@@ -26,7 +25,7 @@ struct CachedTopic {
 
 impl SinkTopics {
     /// Returns a partition count that is at most `metadata_max_age` old, or `None` if no record can go to the topic.
-    async fn partition_count(
+    pub(super) async fn partition_count(
         &mut self,
         client: &Client,
         shared: &SharedAppState,
@@ -59,41 +58,6 @@ impl SinkTopics {
         self.topics.insert(Arc::clone(&topic.name), cached);
 
         Ok(Some(partition_count))
-    }
-}
-
-impl Worker {
-    /// Completes the destinations of a task's output. It runs before any of that output is sent, so that a record
-    /// without a valid destination causes no duplicates.
-    pub(super) async fn route_task_output(&mut self, id: TaskId) -> Result<(), Error> {
-        let Some(task) = self.tasks.get_mut(&id) else {
-            return Ok(());
-        };
-
-        let mut counts = BTreeMap::new();
-        for topic in task.task.unrouted_topics() {
-            // Boxed, because few applications need this large future.
-            let lookup = Box::pin(self.sink_topics.partition_count(
-                &self.client,
-                &self.shared,
-                &topic,
-            ));
-
-            // One missing topic fails the whole output, so the rest need no requests.
-            let Some(count) = lookup.await? else {
-                let reason = format!(
-                    "topic {} does not exist, or this application may not use it",
-                    topic.name
-                );
-                return Err(task.task_error(TaskError::Result(reason)));
-            };
-            counts.insert(topic.name, count);
-        }
-
-        self.failure_tracker.catch_panic(id, || {
-            let routed = task.task.route_output(|topic| counts[topic]);
-            routed.map_err(|error| task.task_error(error))
-        })
     }
 }
 

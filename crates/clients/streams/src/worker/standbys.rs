@@ -1,10 +1,11 @@
 //! Standby replicas of tasks that run in other processes. They follow the changelogs so that this process can take over
 //! such a task immediately.
 
-use super::restore::apply_changelog_records;
-use super::{ActiveTasks, SharedAppState};
 use crate::active_task::ActiveTask;
+use crate::active_task::ActiveTasks;
 use crate::error::Error;
+use crate::worker::changelog_records::apply_changelog_records;
+use crate::worker::shared_state::SharedAppState;
 use client::{Client, Consumer, ConsumerOptions, OffsetResetPolicy, PartitionRecords, Start};
 
 pub(super) struct StandbyTasks {

@@ -4,11 +4,12 @@
 //! gets its tasks back immediately.
 
 use super::membership::ThreadAssignment;
-use super::{REBALANCE_TIMEOUT, SharedAppState, Worker};
+use super::{REBALANCE_TIMEOUT, Worker};
 use crate::error::Error;
 use crate::options::{GroupProtocol, StreamsOptions};
 use crate::resolved_topology::ResolvedTopology;
 use crate::task_id::TaskId;
+use crate::worker::shared_state::SharedAppState;
 use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use protocol::messages::streams_group_heartbeat_request as wire;
 use std::borrow::Cow;
