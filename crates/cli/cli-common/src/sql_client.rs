@@ -25,6 +25,8 @@ pub type ConfigLookup<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 /// Postgres' error code `syntax_error`.
 const SYNTAX_ERROR_SQLSTATE: &str = "42601";
+/// The start of the message for a query that cannot be parsed.
+const PARSER_ERROR_PREFIX: &str = "syntax error";
 
 /// The address of a SQL server, and the identity with which statements are sent to it.
 pub struct SqlServer {
@@ -43,7 +45,7 @@ pub struct StatementError {
     pub position: Option<(usize, String)>,
     /// Whether no connection could be opened. The server has then not received the statement.
     pub is_unreachable: bool,
-    /// Whether the server has rejected a query as malformed, before running it.
+    /// Whether the server's parser has rejected a query, before any data was read.
     pub is_syntax_error: bool,
 }
 
@@ -56,6 +58,12 @@ impl StatementError {
             is_syntax_error: false,
         }
     }
+}
+
+/// Returns whether an error comes from the parser. The SQLSTATE is not enough, because later stages also use it. The
+/// message is not enough either, because that of another error could start with a value from a record.
+fn is_parser_error(sqlstate: &Value, message: &str) -> bool {
+    sqlstate.as_str() == Some(SYNTAX_ERROR_SQLSTATE) && message.starts_with(PARSER_ERROR_PREFIX)
 }
 
 /// The reason why the result of a statement could not be read to its end.
@@ -251,7 +259,7 @@ impl SqlServer {
             .and_then(|offset| usize::try_from(offset).ok());
         StatementError {
             position: offset.zip(error["reason"].as_str().map(str::to_owned)),
-            is_syntax_error: error["sqlstate"] == SYNTAX_ERROR_SQLSTATE,
+            is_syntax_error: is_parser_error(&error["sqlstate"], message),
             ..StatementError::new(message)
         }
     }
@@ -465,7 +473,26 @@ impl LineBuffer {
 
 #[cfg(test)]
 mod tests {
-    use super::{LineBuffer, ResultError, ResultPart, SqlServer, parse_part, text_cells};
+    use super::{
+        LineBuffer, ResultError, ResultPart, SqlServer, is_parser_error, parse_part, text_cells,
+    };
+
+    #[test]
+    fn parser_error_needs_both_its_sqlstate_and_its_message() {
+        for (sqlstate, message, expected) in [
+            (
+                "42601",
+                "syntax error at line 1, column 8: expected )",
+                true,
+            ),
+            ("42601", "syntax error: expected ), found EOF", true),
+            ("42601", "USING takes unqualified column names", false),
+            ("22P02", "syntax error in a record", false),
+        ] {
+            let sqlstate = serde_json::Value::from(sqlstate);
+            assert_eq!(is_parser_error(&sqlstate, message), expected, "{message}");
+        }
+    }
 
     #[test]
     fn lines_are_reassembled_across_chunks() {
