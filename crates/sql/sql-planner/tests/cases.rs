@@ -417,7 +417,6 @@ fn record_that_does_not_fit_an_inferred_type_fails_the_queries_that_use_the_colu
     );
 }
 
-/// Without a nesting limit, any user who may run queries could crash the node by overflowing a thread's small stack.
 #[test]
 fn stored_insert_with_options_is_restored() {
     let mut catalog = Catalog::new(|| 0);
@@ -436,6 +435,7 @@ fn stored_insert_with_options_is_restored() {
     ));
 }
 
+/// Without a nesting limit, any user who may run queries could crash the node by overflowing a thread's small stack.
 #[test]
 fn deeply_nested_statements_are_rejected() {
     const STATEMENT_BYTES: usize = 20_000;
