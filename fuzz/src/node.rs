@@ -10,9 +10,10 @@ use network::{
     ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport, Reply,
     ResponseCallback,
 };
-use partition_log::{FaultyMemDisk, MetaProperties};
+use partition_log::FaultyMemDisk;
 use protocol::metadata_record::MetadataRecord;
-use record::control::{Voter, VoterEndpoint, Voters};
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_voter};
+use record::control::Voters;
 use server::{NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode};
 use std::future::Future;
 use std::path::Path;
@@ -20,7 +21,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Waker};
-use types::{Clock, MonotonicTime, NodeId, Timestamp, Uuid};
+use types::{Clock, MonotonicTime, Timestamp, Uuid};
 
 /// The maximum number of requests per input.
 const FRAMES_MAX: usize = 24;
@@ -211,29 +212,22 @@ fn build_node_config() -> NodeConfig {
 /// Writes the files that `storage format` writes.
 pub(crate) fn format_storage(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i16)]) {
     let directory_id = Uuid(DIRECTORY_ID);
-    let endpoint = VoterEndpoint {
-        name: "CONTROLLER".into(),
-        host: "127.0.0.1".into(),
-        port: 9093,
-    };
-    let voter = Voter {
-        node: NodeId(1),
-        directory_id,
-        endpoints: vec![endpoint],
-        min_kraft_version: 0,
-        max_kraft_version: 1,
-    };
-    let now = Timestamp(START_MS as i64);
     let voters = Voters {
-        voters: vec![voter],
+        voters: vec![initial_voter(
+            1,
+            directory_id,
+            "CONTROLLER",
+            "127.0.0.1",
+            9093,
+        )],
     };
-    raft_runtime::write_bootstrap(disk, Path::new(LOG_DIR), now, levels, Some(&voters))
-        .expect("the in-memory disk should not fail");
-    let meta = MetaProperties {
-        cluster_id: CLUSTER_ID.into(),
-        node_id: 1,
-        directory_id: Some(directory_id),
+    let snapshot = BootstrapSnapshot {
+        log_dir: Path::new(LOG_DIR),
+        timestamp: Timestamp(START_MS as i64),
+        records: levels,
+        voters: Some(&voters),
     };
-    meta.store(disk, Path::new(LOG_DIR))
+    let log_dirs = [(snapshot.log_dir, directory_id)];
+    format_log_dirs(disk, CLUSTER_ID, 1, &log_dirs, Some(snapshot))
         .expect("the in-memory disk should not fail");
 }

@@ -16,7 +16,7 @@ use crate::node::{
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use network::{OutgoingResponse, Reply};
-use partition_log::{FaultyMemDisk, MetaProperties};
+use partition_log::FaultyMemDisk;
 use protocol::ApiKey;
 use schema::MESSAGES;
 use server::{SteppedConnection, SteppedNode};
@@ -177,14 +177,8 @@ impl<'a> FuzzRun<'a> {
         let disk = FaultyMemDisk::new(rng.next_u64());
         format_storage(&disk, &levels);
         if version.has_directories() {
-            let meta = MetaProperties {
-                cluster_id: CLUSTER_ID.into(),
-                node_id: 1,
-                directory_id: Some(Uuid(666)),
-            };
-            partition_log::Disk::create_dir(&disk, Path::new(SECOND_LOG_DIR))
-                .expect("the in-memory disk should not fail");
-            meta.store(&disk, Path::new(SECOND_LOG_DIR))
+            let log_dirs = [(Path::new(SECOND_LOG_DIR), Uuid(666))];
+            raft_runtime::format_log_dirs(&disk, CLUSTER_ID, 1, &log_dirs, None)
                 .expect("the in-memory disk should not fail");
         }
         let has_authorizer = rng.below(2) == 0;

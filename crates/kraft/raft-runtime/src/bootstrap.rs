@@ -1,14 +1,82 @@
-//! Writes the bootstrap snapshot of a newly formatted node; [`load`](crate::load()) reads it.
+//! Formats a node's log directories. [`load`](crate::load()) reads the bootstrap snapshot that this writes.
 
 use crate::METADATA_DIR;
 use controller::VersionedRecord;
 use metadata::{METADATA_VERSION, MetadataVersion};
-use partition_log::{Disk, DiskError};
+use partition_log::{Disk, DiskError, MetaProperties};
 use protocol::messages::feature_level_record::FeatureLevelRecord;
 use raft::{SnapshotId, SnapshotWriter};
-use record::control::Voters;
+use record::control::{Voter, VoterEndpoint, Voters};
 use std::path::Path;
-use types::Timestamp;
+use types::{NodeId, Timestamp, Uuid};
+
+/// The snapshot from which the metadata log of a new cluster starts.
+#[derive(Clone, Copy, Debug)]
+pub struct BootstrapSnapshot<'a> {
+    /// The log directory that holds the metadata log.
+    pub log_dir: &'a Path,
+    /// The time of formatting.
+    pub timestamp: Timestamp,
+    /// The initial metadata, such as feature levels and users.
+    pub records: &'a [VersionedRecord],
+    /// The initial voters of a dynamic quorum. `None` if the quorum is static, or if the node discovers the voters.
+    pub voters: Option<&'a Voters>,
+}
+
+/// Creates and formats each of `log_dirs` with its directory ID. The snapshot in `bootstrap` is written only if its
+/// directory is one of them. Does not check whether a directory is formatted already.
+///
+/// # Errors
+/// Returns an error if a disk operation fails or a record cannot be encoded in its version.
+pub fn format_log_dirs(
+    disk: &dyn Disk,
+    cluster_id: &str,
+    node_id: i32,
+    log_dirs: &[(&Path, Uuid)],
+    bootstrap: Option<BootstrapSnapshot<'_>>,
+) -> Result<(), DiskError> {
+    for &(dir, directory_id) in log_dirs {
+        disk.create_dir(dir)
+            .map_err(DiskError::context("create", dir))?;
+        if let Some(snapshot) = bootstrap
+            && snapshot.log_dir == dir
+        {
+            write_bootstrap(disk, snapshot)?;
+        }
+
+        // Write `meta.properties` last, because its presence marks the directory as formatted.
+        let meta = MetaProperties {
+            cluster_id: cluster_id.to_owned(),
+            node_id,
+            directory_id: Some(directory_id),
+        };
+        meta.store(disk, dir)?;
+    }
+
+    Ok(())
+}
+
+/// Returns a voter of a new dynamic quorum (KIP-853), with one endpoint.
+#[must_use]
+pub fn initial_voter(
+    node_id: i32,
+    directory_id: Uuid,
+    listener: &str,
+    host: &str,
+    port: u16,
+) -> Voter {
+    Voter {
+        node: NodeId(node_id),
+        directory_id,
+        endpoints: vec![VoterEndpoint {
+            name: listener.to_owned(),
+            host: host.to_owned(),
+            port,
+        }],
+        min_kraft_version: 0,
+        max_kraft_version: 1,
+    }
+}
 
 /// Returns the record that sets a feature's initial level.
 #[must_use]
@@ -31,17 +99,14 @@ pub fn initial_feature_records(release: MetadataVersion) -> Vec<VersionedRecord>
         .collect()
 }
 
-/// Writes a new cluster's bootstrap records to a log directory, including the voters of a dynamic quorum.
-///
-/// # Errors
-/// Returns an error if a disk operation fails or a record cannot be encoded in its version.
-pub fn write_bootstrap(
-    disk: &dyn Disk,
-    log_dir: &Path,
-    now: Timestamp,
-    records: &[VersionedRecord],
-    voters: Option<&Voters>,
-) -> Result<(), DiskError> {
+fn write_bootstrap(disk: &dyn Disk, snapshot: BootstrapSnapshot<'_>) -> Result<(), DiskError> {
+    let BootstrapSnapshot {
+        log_dir,
+        timestamp,
+        records,
+        voters,
+    } = snapshot;
+
     let dir = log_dir.join(METADATA_DIR);
     disk.create_dir(&dir)
         .map_err(DiskError::context("create", &dir))?;
@@ -49,7 +114,7 @@ pub fn write_bootstrap(
         .map_err(DiskError::context("sync", log_dir))?;
 
     let path = dir.join(SnapshotId::BOOTSTRAP.file_name());
-    let mut writer = SnapshotWriter::new(SnapshotId::BOOTSTRAP, now, now, voters);
+    let mut writer = SnapshotWriter::new(SnapshotId::BOOTSTRAP, timestamp, timestamp, voters);
     for (record, version) in records {
         let frame = record
             .encode_frame(*version)

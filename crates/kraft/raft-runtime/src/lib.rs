@@ -63,7 +63,9 @@ use telemetry::Metrics;
 use tokio::sync::Notify;
 use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
-pub use bootstrap::{feature_level, initial_feature_records, write_bootstrap};
+pub use bootstrap::{
+    BootstrapSnapshot, feature_level, format_log_dirs, initial_feature_records, initial_voter,
+};
 pub use controller::scram_record;
 pub use controller_client::{
     ControllerClient, ControllerConnections, LogDirAssigner, PendingResponse, RequestCaller,

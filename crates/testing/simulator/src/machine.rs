@@ -14,8 +14,9 @@ use crate::swarm::Factor;
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use network::PeerTransport;
-use partition_log::{Disk, FaultyMemDisk, MetaProperties};
-use record::control::{Voter, VoterEndpoint, Voters};
+use partition_log::{Disk, FaultyMemDisk};
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_voter};
+use record::control::Voters;
 use server::{
     NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode,
     TieredStorageDeps,
@@ -24,7 +25,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
-use types::{Clock, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
+use types::{Clock, MonotonicTime, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_IDS: [&str; 2] = ["4L6g3nShT-eMCtK--X86sw", "c2Vjb25kLWNsdXN0ZXItMg"];
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -684,42 +685,31 @@ fn format_storage(
     is_founder: bool,
     rng: &mut SeededRng,
 ) -> Result<Uuid, String> {
-    let ids: Vec<Uuid> = dirs.iter().map(|_| Uuid::random(rng)).collect();
-    let failed = |error: std::io::Error| error.to_string();
-    let (node_id, port) = (
-        i32::try_from(at + 1).unwrap_or(i32::MAX),
-        Machine::controller_port(at),
-    );
-    for (at, dir) in dirs.iter().enumerate() {
-        let dir = Path::new(dir);
-        disk.create_dir(dir).map_err(failed)?;
-        let directory_id = ids[at];
-        if at == 0 {
-            let endpoint = VoterEndpoint {
-                name: "CONTROLLER".into(),
-                host: "127.0.0.1".into(),
-                port,
-            };
-            let voter = Voter {
-                node: NodeId(node_id),
-                directory_id,
-                endpoints: vec![endpoint],
-                min_kraft_version: 0,
-                max_kraft_version: 1,
-            };
-            let voters = is_founder.then(|| Voters {
-                voters: vec![voter],
-            });
-            let levels = raft_runtime::initial_feature_records(MetadataVersion::LATEST);
-            let written = raft_runtime::write_bootstrap(disk, dir, now, &levels, voters.as_ref());
-            written.map_err(|error| error.to_string())?;
-        }
-        let meta = MetaProperties {
-            cluster_id: cluster_id.into(),
+    let log_dirs: Vec<_> = dirs
+        .iter()
+        .map(|dir| (Path::new(dir), Uuid::random(rng)))
+        .collect();
+    let (log_dir, directory_id) = log_dirs[0];
+    let node_id = i32::try_from(at + 1).unwrap_or(i32::MAX);
+
+    let port = Machine::controller_port(at);
+    let voters = Voters {
+        voters: vec![initial_voter(
             node_id,
-            directory_id: Some(directory_id),
-        };
-        meta.store(disk, dir).map_err(|error| error.to_string())?;
-    }
-    Ok(ids[0])
+            directory_id,
+            "CONTROLLER",
+            "127.0.0.1",
+            port,
+        )],
+    };
+    let snapshot = BootstrapSnapshot {
+        log_dir,
+        timestamp: now,
+        records: &raft_runtime::initial_feature_records(MetadataVersion::LATEST),
+        voters: is_founder.then_some(&voters),
+    };
+
+    format_log_dirs(disk, cluster_id, node_id, &log_dirs, Some(snapshot))
+        .map_err(|error| error.to_string())?;
+    Ok(directory_id)
 }

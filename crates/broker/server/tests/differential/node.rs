@@ -2,8 +2,9 @@
 
 use config::{NodeConfig, Properties};
 use controller::VersionedRecord;
-use partition_log::{MetaProperties, RealDisk};
-use record::control::{Voter, VoterEndpoint, Voters};
+use partition_log::RealDisk;
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_voter};
+use record::control::Voters;
 use std::path::Path;
 use std::sync::Arc;
 use test_util::TempDir;
@@ -141,17 +142,14 @@ pub(crate) fn node_properties(dir: &Path) -> Properties {
 /// Writes the files that `storage format --standalone` writes.
 pub(crate) fn format_storage(dir: &Path, further: &[VersionedRecord]) {
     let directory_id = Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
-    let endpoint = VoterEndpoint {
-        name: "CONTROLLER".into(),
-        host: "127.0.0.1".into(),
-        port: 9093,
-    };
-    let voter = Voter {
-        node: types::NodeId(1),
-        directory_id,
-        endpoints: vec![endpoint],
-        min_kraft_version: 0,
-        max_kraft_version: 1,
+    let voters = Voters {
+        voters: vec![initial_voter(
+            1,
+            directory_id,
+            "CONTROLLER",
+            "127.0.0.1",
+            9093,
+        )],
     };
     // The responses were recorded from a Kafka cluster formatted without eligible leader replicas.
     let levels = [
@@ -165,16 +163,18 @@ pub(crate) fn format_storage(dir: &Path, further: &[VersionedRecord]) {
         .map(|(name, level)| raft_runtime::feature_level(name, level))
         .to_vec();
     records.extend_from_slice(further);
-    let voters = Voters {
-        voters: vec![voter],
+    let snapshot = BootstrapSnapshot {
+        log_dir: dir,
+        timestamp: START_TIME,
+        records: &records,
+        voters: Some(&voters),
     };
-    let written =
-        raft_runtime::write_bootstrap(&RealDisk::new(), dir, START_TIME, &records, Some(&voters));
-    written.expect("the bootstrap snapshot should be written");
-    let meta = MetaProperties {
-        cluster_id: CLUSTER_ID.into(),
-        node_id: 1,
-        directory_id: Some(directory_id),
-    };
-    meta.store(&RealDisk::new(), dir).expect("meta.properties");
+    format_log_dirs(
+        &RealDisk::new(),
+        CLUSTER_ID,
+        1,
+        &[(dir, directory_id)],
+        Some(snapshot),
+    )
+    .expect("formatting should succeed");
 }

@@ -10,10 +10,11 @@ use network::{
     Reply, ResponseCallback,
 };
 use parking_lot::Mutex;
-use partition_log::{MetaProperties, RealDisk};
+use partition_log::RealDisk;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::wire::{Decode, Encode, Reader, Request};
 use protocol::{ApiKey, frame};
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_feature_records};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::path::Path;
@@ -428,23 +429,19 @@ fn node_config(dir: &Path, id: i32) -> NodeConfig {
 }
 
 fn format_storage(dir: &Path, id: i32) {
-    let version = MetadataVersion::LATEST;
-    let features: Vec<_> = [(metadata::METADATA_VERSION, version.level())]
-        .into_iter()
-        .chain(version.initial_features())
-        .filter(|(_, level)| *level > 0)
-        .map(|(name, level)| raft_runtime::feature_level(name, level))
-        .collect();
-
-    let disk = RealDisk::without_syncs();
-    raft_runtime::write_bootstrap(&disk, dir, START_TIME, &features, None)
-        .expect("the snapshot should be written");
-
-    let meta = MetaProperties {
-        cluster_id: "4L6g3nShT-eMCtK--X86sw".into(),
-        node_id: id,
-        directory_id: Some(Uuid(1_000 + u128::from(id.unsigned_abs()))),
+    let snapshot = BootstrapSnapshot {
+        log_dir: dir,
+        timestamp: START_TIME,
+        records: &initial_feature_records(MetadataVersion::LATEST),
+        voters: None,
     };
-    meta.store(&disk, dir)
-        .expect("meta.properties should be written");
+    let log_dirs = [(dir, Uuid(1_000 + u128::from(id.unsigned_abs())))];
+    format_log_dirs(
+        &RealDisk::without_syncs(),
+        "4L6g3nShT-eMCtK--X86sw",
+        id,
+        &log_dirs,
+        Some(snapshot),
+    )
+    .expect("formatting should succeed");
 }

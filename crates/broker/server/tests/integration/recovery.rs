@@ -22,8 +22,7 @@ mod strays;
 use config::{NodeConfig, Properties};
 use network::Reply;
 use partition_log::{
-    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode,
-    WRITE_AHEAD_FILE,
+    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, OpenMode, WRITE_AHEAD_FILE,
 };
 use protocol::frame::{decode_response_header, encode_request};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -34,7 +33,8 @@ use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRe
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::metadata_record::MetadataRecord;
 use protocol::wire::{Decode, Encode, Reader, Records, Request};
-use record::control::{Voter, VoterEndpoint, Voters};
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_voter};
+use record::control::Voters;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -44,11 +44,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::{ManualClock, ReservedPort};
 use thalweg_server::{
-    NetworkMode, Node, NodeEnvironment, ParallelRunner, SequentialExecutor, SteppedConnection,
-    SteppedNode,
+    NetworkMode, Node, NodeEnvironment, ParallelRunner, SequentialExecutor, StartError,
+    SteppedConnection, SteppedNode,
 };
 use tokio::time::Instant;
-use types::{Clock, NodeId, Offset, Timestamp, Uuid};
+use types::{Clock, Offset, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// `KAFKA_STORAGE_ERROR`.
@@ -160,39 +160,31 @@ fn format_storage_with(
     dirs: &[&str],
     more: &[(MetadataRecord<'static>, i16)],
 ) {
-    for (at, dir) in dirs.iter().enumerate() {
-        let (dir, directory_id) = (Path::new(dir), directory_id(at));
-        disk.create_dir(dir)
-            .expect("the directory should be created");
-        if at == 0 {
-            let endpoint = VoterEndpoint {
-                name: "CONTROLLER".into(),
-                host: "127.0.0.1".into(),
-                port: 9093,
-            };
-            let voter = Voter {
-                node: NodeId(1),
-                directory_id,
-                endpoints: vec![endpoint],
-                min_kraft_version: 0,
-                max_kraft_version: 1,
-            };
-            let now = Timestamp(1_790_000_000_000);
-            let voters = Voters {
-                voters: vec![voter],
-            };
-            let mut records = vec![raft_runtime::feature_level("metadata.version", 33)];
-            records.extend_from_slice(more);
-            raft_runtime::write_bootstrap(disk, dir, now, &records, Some(&voters))
-                .expect("the bootstrap snapshot should be written");
-        }
-        let meta = MetaProperties {
-            cluster_id: CLUSTER_ID.into(),
-            node_id: 1,
-            directory_id: Some(directory_id),
-        };
-        meta.store(disk, dir).expect("meta.properties");
-    }
+    let voters = Voters {
+        voters: vec![initial_voter(
+            1,
+            directory_id(0),
+            "CONTROLLER",
+            "127.0.0.1",
+            9093,
+        )],
+    };
+    let mut records = vec![raft_runtime::feature_level("metadata.version", 33)];
+    records.extend_from_slice(more);
+    let snapshot = BootstrapSnapshot {
+        log_dir: Path::new(dirs[0]),
+        timestamp: Timestamp(1_790_000_000_000),
+        records: &records,
+        voters: Some(&voters),
+    };
+
+    let log_dirs: Vec<_> = dirs
+        .iter()
+        .map(Path::new)
+        .zip((0..).map(directory_id))
+        .collect();
+    format_log_dirs(disk, CLUSTER_ID, 1, &log_dirs, Some(snapshot))
+        .expect("formatting should succeed");
     disk.sync_filesystem(Path::new("/"))
         .expect("the sync should succeed");
 }
@@ -266,18 +258,27 @@ impl SteppedNodeFixture {
     }
 
     fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> SteppedNodeFixture {
+        Self::try_start(disk, config, |environment| environment.seed = seed)
+            .expect("the node should start")
+    }
+
+    /// Starts a node in the test environment, after `customize` has changed it.
+    fn try_start(
+        disk: Arc<dyn Disk>,
+        config: NodeConfig,
+        customize: impl FnOnce(&mut NodeEnvironment),
+    ) -> Result<SteppedNodeFixture, StartError> {
         let clock = Arc::new(ManualClock::default());
-        let environment = NodeEnvironment {
-            seed,
-            ..test_environment(disk, &clock)
-        };
-        let mut node = SteppedNode::start(config, &environment).expect("the node should start");
+        let mut environment = test_environment(disk, &clock);
+        customize(&mut environment);
+
+        let mut node = SteppedNode::start(config, &environment)?;
         let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-        SteppedNodeFixture {
+        Ok(SteppedNodeFixture {
             node,
             connection,
             clock,
-        }
+        })
     }
 
     fn send<R: Request + Encode, T>(

@@ -3,8 +3,9 @@
 use client::{Admin, Client, ClientOptions, PartitionRecords};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
-use partition_log::{MetaProperties, RealDisk};
-use record::control::{Voter, VoterEndpoint, Voters};
+use partition_log::RealDisk;
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_voter};
+use record::control::Voters;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use test_util::{ReservedPort, TempDir};
 use thalweg_server::{Node, NodeEnvironment};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use types::{Clock, MonotonicTime, NodeId, Timestamp, Uuid};
+use types::{Clock, MonotonicTime, Timestamp, Uuid};
 
 /// Configs that let a single node create its internal topics.
 pub(crate) const SINGLE_NODE_CONFIGS: [(&str, &str); 8] = [
@@ -644,45 +645,34 @@ impl ClusterNode {
         features: &FeatureLevels,
     ) {
         let address = self.controller_port.address();
-        let endpoint = VoterEndpoint {
-            name: "CONTROLLER".into(),
-            host: address.ip().to_string(),
-            port: address.port(),
-        };
-        let founder = Voter {
-            node: NodeId(node_id),
-            directory_id,
-            endpoints: vec![endpoint],
-            min_kraft_version: 0,
-            max_kraft_version: 1,
-        };
+        let host = address.ip().to_string();
+        let founder = initial_voter(node_id, directory_id, "CONTROLLER", &host, address.port());
         let is_founder =
             matches!(quorum, QuorumLayout::Dynamic | QuorumLayout::Standalone) && node_id == 1;
         let voters = is_founder.then(|| Voters {
             voters: vec![founder],
         });
-        let now = Timestamp(1_790_000_000_000);
         let mut levels: Vec<_> = features.iter().filter(|(_, level)| **level > 0).collect();
         levels.sort_by_key(|(name, _)| **name != metadata::METADATA_VERSION);
         let levels: Vec<_> = levels
             .into_iter()
             .map(|(name, level)| raft_runtime::feature_level(name, *level))
             .collect();
-        let written = raft_runtime::write_bootstrap(
-            &RealDisk::new(),
-            &self.dir,
-            now,
-            &levels,
-            voters.as_ref(),
-        );
-        written.expect("the bootstrap snapshot should be written");
-        let meta = MetaProperties {
-            cluster_id: CLUSTER_IDS[self.cluster].into(),
-            node_id,
-            directory_id: Some(directory_id),
+        let snapshot = BootstrapSnapshot {
+            log_dir: &self.dir,
+            timestamp: Timestamp(1_790_000_000_000),
+            records: &levels,
+            voters: voters.as_ref(),
         };
-        meta.store(&RealDisk::new(), &self.dir)
-            .expect("meta.properties");
+        let log_dirs = [(snapshot.log_dir, directory_id)];
+        format_log_dirs(
+            &RealDisk::new(),
+            CLUSTER_IDS[self.cluster],
+            node_id,
+            &log_dirs,
+            Some(snapshot),
+        )
+        .expect("formatting should succeed");
     }
 }
 

@@ -8,21 +8,15 @@ const NOT_LEADER: i16 = 6;
 
 /// Starts a node that creates or renames two directories per step.
 fn start(disk: &FaultyMemDisk, seed: u64) -> SteppedNodeFixture {
-    let clock = Arc::new(ManualClock::default());
-    let partition_dirs_per_step = NonZeroUsize::new(2).expect("2 is not zero");
-    let environment = NodeEnvironment {
-        seed,
-        partition_dirs_per_step,
-        ..test_environment(Arc::new(disk.clone()), &clock)
-    };
-    let mut node = SteppedNode::start(node_config(&["/d1"], &[]), &environment)
-        .expect("the node should start");
-    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    SteppedNodeFixture {
-        node,
-        connection,
-        clock,
-    }
+    SteppedNodeFixture::try_start(
+        Arc::new(disk.clone()),
+        node_config(&["/d1"], &[]),
+        |environment| {
+            environment.seed = seed;
+            environment.partition_dirs_per_step = NonZeroUsize::new(2).expect("2 is not zero");
+        },
+    )
+    .expect("the node should start")
 }
 
 fn start_formatted() -> (FaultyMemDisk, SteppedNodeFixture) {

@@ -349,13 +349,9 @@ fn startup_fails_if_a_log_dir_is_unformatted_locked_or_belongs_to_another_node()
     let disk = FaultyMemDisk::new(1);
     format_storage(&disk, &DIRS);
     let store = |cluster_id: &str, node_id: i32| {
-        let meta = MetaProperties {
-            cluster_id: cluster_id.into(),
-            node_id,
-            directory_id: Some(Uuid(9)),
-        };
-        meta.store(&disk, Path::new("/d2"))
-            .expect("meta.properties");
+        let log_dirs = [(Path::new("/d2"), Uuid(9))];
+        format_log_dirs(&disk, cluster_id, node_id, &log_dirs, None)
+            .expect("formatting should succeed");
     };
     let reason = |disk: &FaultyMemDisk| {
         try_start_node(Arc::new(disk.clone()), &DIRS)

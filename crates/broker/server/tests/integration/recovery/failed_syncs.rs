@@ -3,9 +3,7 @@
 //!
 //! The test disk behaves like Linux: it reports an error once and then treats the affected pages as written.
 
-use super::{
-    EVENT_TIMEOUT, ManualClock, SteppedNodeFixture, format_storage, node_config, test_environment,
-};
+use super::{EVENT_TIMEOUT, SteppedNodeFixture, format_storage, node_config};
 use network::Reply;
 use partition_log::{Disk, DiskFault, DiskFile, DiskWrapper, FaultyMemDisk, OpenMode};
 use protocol::frame::{decode_response_header, encode_request};
@@ -19,20 +17,11 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
-use thalweg_server::{NetworkMode, Node, NodeEnvironment, SteppedNode};
+use thalweg_server::{NetworkMode, Node, NodeEnvironment};
 use tokio::time::Instant;
 
 fn start_fixture(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> SteppedNodeFixture {
-    let clock = Arc::new(ManualClock::default());
-    let environment = test_environment(Arc::new(disk.clone()), &clock);
-    let mut node = SteppedNode::start(node_config(&["/d1"], more), &environment)
-        .expect("the node should start");
-    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    SteppedNodeFixture {
-        node,
-        connection,
-        clock,
-    }
+    SteppedNodeFixture::start_with(Arc::new(disk.clone()), node_config(&["/d1"], more), 5)
 }
 
 /// Returns the log end offset of `t-0` after a power loss.

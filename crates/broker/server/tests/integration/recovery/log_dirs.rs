@@ -5,7 +5,7 @@ use super::{
     CLUSTER_ID, ManualClock, STORAGE_ERROR, SteppedNodeFixture, directory_id, format_storage,
     format_storage_with, node_config, test_environment,
 };
-use partition_log::{Disk, DiskFile, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
+use partition_log::{Disk, DiskFile, DiskWrapper, FaultyMemDisk, OpenMode};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::register_broker_record::RegisterBrokerRecord;
@@ -14,7 +14,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use thalweg_server::{NodeEnvironment, SteppedNode};
+use thalweg_server::SteppedNode;
 use types::Uuid;
 
 /// Sets the metadata log directory explicitly, so that it does not depend on the order of `log.dirs`.
@@ -27,19 +27,11 @@ fn start_node(disk: &FaultyMemDisk, dirs: &[&str]) -> SteppedNodeFixture {
 /// Starts a node with the given random seed. Use a different seed for each start to avoid generating the same topic IDs
 /// again.
 fn start_seeded(disk: &FaultyMemDisk, dirs: &[&str], seed: u64) -> SteppedNodeFixture {
-    let clock = Arc::new(ManualClock::default());
-    let environment = NodeEnvironment {
+    SteppedNodeFixture::start_with(
+        Arc::new(disk.clone()),
+        node_config(dirs, &[METADATA_DIR]),
         seed,
-        ..test_environment(Arc::new(disk.clone()), &clock)
-    };
-    let mut node = SteppedNode::start(node_config(dirs, &[METADATA_DIR]), &environment)
-        .expect("the node should start");
-    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    SteppedNodeFixture {
-        node,
-        connection,
-        clock,
-    }
+    )
 }
 
 fn dir_exists(disk: &FaultyMemDisk, dir: &str) -> bool {
@@ -339,15 +331,9 @@ async fn partitions_of_a_reformatted_log_dir_stay_offline_instead_of_being_recre
     let disk = disk.crash();
     disk.remove_dir_all(Path::new("/d2"))
         .expect("the directory should be removed");
-    disk.create_dir(Path::new("/d2"))
-        .expect("the directory should be created");
-    let meta = MetaProperties {
-        cluster_id: CLUSTER_ID.into(),
-        node_id: 1,
-        directory_id: Some(Uuid(1 << 100)),
-    };
-    meta.store(&disk, Path::new("/d2"))
-        .expect("meta.properties");
+    let log_dirs = [(Path::new("/d2"), Uuid(1 << 100))];
+    raft_runtime::format_log_dirs(&disk, CLUSTER_ID, 1, &log_dirs, None)
+        .expect("formatting should succeed");
     let mut fixture = start_node(&disk, &["/d1", "/d2"]);
     let expected: Vec<i16> = in_second
         .iter()

@@ -1,6 +1,6 @@
 //! Retention of the metadata log and its snapshots.
 
-use super::{ManualClock, SteppedNodeFixture, format_storage, node_config, test_environment};
+use super::{SteppedNodeFixture, format_storage, node_config, test_environment};
 use partition_log::{Disk, FaultyMemDisk, parse_file_name};
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotId;
@@ -23,17 +23,9 @@ fn try_start_node(
     disk: &FaultyMemDisk,
     retention: &[(&str, &str)],
 ) -> Result<SteppedNodeFixture, String> {
-    let clock = Arc::new(ManualClock::default());
     let more = [&FREQUENT_SNAPSHOTS[..], retention].concat();
-    let environment = test_environment(Arc::new(disk.clone()), &clock);
-    let mut node = SteppedNode::start(node_config(&["/d1"], &more), &environment)
-        .map_err(|error| error.to_string())?;
-    let connection = node.connect("127.0.0.1:1".parse().expect("the address should parse"));
-    Ok(SteppedNodeFixture {
-        node,
-        connection,
-        clock,
-    })
+    SteppedNodeFixture::try_start(Arc::new(disk.clone()), node_config(&["/d1"], &more), |_| {})
+        .map_err(|error| error.to_string())
 }
 
 /// Returns a disk on which a node created all topics in sequence and then lost power.

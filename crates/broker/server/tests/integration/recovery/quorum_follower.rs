@@ -7,7 +7,7 @@ use network::{
     ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport,
     ResponseCallback,
 };
-use partition_log::{Disk, FaultyMemDisk, MetaProperties};
+use partition_log::FaultyMemDisk;
 use protocol::ApiKey;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -20,6 +20,7 @@ use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response as voted;
 use protocol::metadata_record::MetadataRecord;
 use protocol::wire::{Decode, Encode, Reader, Records, Writer};
+use raft_runtime::{BootstrapSnapshot, format_log_dirs};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -324,24 +325,15 @@ fn run_until_fetch_at(
 /// Returns a disk with a formatted log directory for node 1.
 fn formatted_disk() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
-    disk.create_dir(Path::new("/d1"))
-        .expect("the directory should be created");
-    let levels = [raft_runtime::feature_level("metadata.version", 33)];
-    raft_runtime::write_bootstrap(
-        &disk,
-        Path::new("/d1"),
-        Timestamp(1_790_000_000_000),
-        &levels,
-        None,
-    )
-    .expect("the bootstrap snapshot should be written");
-    let meta = MetaProperties {
-        cluster_id: CLUSTER_ID.into(),
-        node_id: 1,
-        directory_id: Some(directory_id(0)),
+    let snapshot = BootstrapSnapshot {
+        log_dir: Path::new("/d1"),
+        timestamp: Timestamp(1_790_000_000_000),
+        records: &[raft_runtime::feature_level("metadata.version", 33)],
+        voters: None,
     };
-    meta.store(&disk, Path::new("/d1"))
-        .expect("meta.properties");
+    let log_dirs = [(snapshot.log_dir, directory_id(0))];
+    format_log_dirs(&disk, CLUSTER_ID, 1, &log_dirs, Some(snapshot))
+        .expect("formatting should succeed");
     disk
 }
 

@@ -2,6 +2,7 @@
 //! lost.
 
 use super::*;
+use partition_log::MetaProperties;
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 const DAY_MS: u64 = 86_400_000;

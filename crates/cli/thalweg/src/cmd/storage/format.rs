@@ -12,7 +12,9 @@ use cli_common::time::now_ms;
 use config::NodeConfig;
 use metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES};
 use partition_log::{MetaProperties, RealDisk};
-use record::control::{Voter, VoterEndpoint, Voters};
+use protocol::metadata_record::MetadataRecord;
+use raft_runtime::{BootstrapSnapshot, format_log_dirs, initial_voter};
+use record::control::{Voter, Voters};
 use scram::NewUser;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -209,6 +211,7 @@ impl LogDirFormatSpec<'_> {
             .voters
             .and_then(|voters| voters.voters.iter().find(|voter| voter.node.0 == node_id));
 
+        let mut log_dirs = Vec::new();
         for dir in dirs {
             let is_metadata_dir = *dir == self.config.metadata_log_dir;
             // A voter is identified by its node ID and directory ID (KIP-853), so the metadata directory must get
@@ -217,23 +220,20 @@ impl LogDirFormatSpec<'_> {
                 Some(voter) if is_metadata_dir => voter.directory_id,
                 _ => Uuid::random(rng),
             };
-
-            std::fs::create_dir_all(dir).map_err(path_error(dir))?;
-            if self.config.roles.controller && is_metadata_dir {
-                write_bootstrap(disk, dir, self.feature_levels, self.voters, self.users)?;
-            }
-
-            // Write `meta.properties` last, because its presence marks the directory as formatted.
-            let cluster_id = self.cluster_id.to_owned();
-            let meta = MetaProperties {
-                cluster_id,
-                node_id,
-                directory_id: Some(directory_id),
-            };
-            meta.store(disk, dir).map_err(Failure::msg)?;
+            log_dirs.push((dir.as_path(), directory_id));
         }
 
-        Ok(())
+        let mut records = feature_records(self.feature_levels);
+        records.extend(self.users.iter().map(NewUser::to_metadata_record));
+        let snapshot = BootstrapSnapshot {
+            log_dir: &self.config.metadata_log_dir,
+            timestamp: Timestamp(now_ms()),
+            records: &records,
+            voters: self.voters,
+        };
+        let bootstrap = self.config.roles.controller.then_some(snapshot);
+
+        format_log_dirs(disk, self.cluster_id, node_id, &log_dirs, bootstrap).map_err(Failure::msg)
     }
 }
 
@@ -380,7 +380,7 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
             } else {
                 &endpoint.host
             };
-            voter(
+            initial_voter(
                 config.node_id,
                 directory_id,
                 &listener.name,
@@ -390,7 +390,7 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
         }
         // This node has no controller listener, but a voter must have an endpoint even if no other node connects to it.
         // Use the controller endpoint from Kafka's default configuration.
-        None => voter(
+        None => initial_voter(
             config.node_id,
             directory_id,
             DEFAULT_CONTROLLER_LISTENER,
@@ -402,20 +402,6 @@ fn standalone_voters(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters,
     Ok(Voters {
         voters: vec![local_voter],
     })
-}
-
-fn voter(node_id: i32, directory_id: Uuid, listener: &str, host: &str, port: u16) -> Voter {
-    Voter {
-        node: types::NodeId(node_id),
-        directory_id,
-        endpoints: vec![VoterEndpoint {
-            name: listener.to_owned(),
-            host: host.to_owned(),
-            port,
-        }],
-        min_kraft_version: 0,
-        max_kraft_version: 1,
-    }
 }
 
 /// Parses a comma-separated list of voters.
@@ -448,7 +434,7 @@ fn try_parse_voter(text: &str, listener: &str) -> Option<Voter> {
 
     let directory_id = directory.parse().ok()?;
     let port = port.parse().ok()?;
-    Some(voter(node_id, directory_id, listener, host, port))
+    Some(initial_voter(node_id, directory_id, listener, host, port))
 }
 
 /// Returns the default feature levels of a release.
@@ -540,15 +526,8 @@ fn check_kraft_level(level: i16, config: &NodeConfig) -> Result<(), Failure> {
     )))
 }
 
-/// Writes the bootstrap snapshot of an empty metadata log: feature levels, initial users and the voters of a dynamic
-/// quorum.
-fn write_bootstrap(
-    disk: &RealDisk,
-    dir: &Path,
-    levels: &BTreeMap<String, i16>,
-    voters: Option<&Voters>,
-    users: &[NewUser],
-) -> Result<(), Failure> {
+/// Returns the bootstrap records that set the feature levels.
+fn feature_records(levels: &BTreeMap<String, i16>) -> Vec<(MetadataRecord<'static>, i16)> {
     let version = levels
         .get(METADATA_VERSION)
         .copied()
@@ -562,10 +541,8 @@ fn write_bootstrap(
             records.push(raft_runtime::feature_level(name, *level));
         }
     }
-    records.extend(users.iter().map(NewUser::to_metadata_record));
 
-    raft_runtime::write_bootstrap(disk, dir, Timestamp(now_ms()), &records, voters)
-        .map_err(Failure::msg)
+    records
 }
 
 /// Returns an RNG seeded by the OS, for IDs that must be unique across clusters.
