@@ -3,6 +3,7 @@
 
 mod acl_roles;
 mod group_lag;
+mod hanging_transactions;
 mod health;
 mod mirror_json;
 pub mod offset_reset;
@@ -14,6 +15,7 @@ mod topic_limits;
 
 pub use acl_roles::{ACL_ROLES, AclRole};
 pub use group_lag::{offset_lag, partition_owners};
+pub use hanging_transactions::find_hanging_transactions;
 pub use health::{
     ClusterHealth, HealthFinding, HealthProblem, HealthSeverity, check_health,
     check_health_with_mirrors,

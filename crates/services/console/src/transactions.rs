@@ -6,6 +6,7 @@ use crate::json_fields::as_i32;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, JsonInteger, json_integer, ok_json_response};
 use crate::timestamps::now_ms;
+use admin_tools::find_hanging_transactions;
 use authorizer::Operation;
 use client::{HangingTransaction, ListedTransaction, TransactionDescription};
 use serde::Serialize;
@@ -191,7 +192,8 @@ pub(crate) async fn list_hanging(Caller { ctx, .. }: Caller, query: Query) -> Ha
         }
     }
 
-    let hanging = find_hanging(&ctx, &partitions, now_ms() - i64::from(idle_ms)).await?;
+    let hanging =
+        find_hanging_transactions(&ctx.admin, &partitions, now_ms() - i64::from(idle_ms)).await?;
     Ok(ok_json_response(&HangingList {
         hanging: hanging.iter().map(hanging_view).collect(),
         checked: partitions.len(),
@@ -209,32 +211,6 @@ fn hanging_view(transaction: &HangingTransaction) -> HangingView<'_> {
     }
 }
 
-/// Returns the hanging transactions in `partitions` whose last write was before `before_ms`.
-async fn find_hanging(
-    ctx: &UserContext,
-    partitions: &[(String, i32)],
-    before_ms: i64,
-) -> Result<Vec<HangingTransaction>, HttpError> {
-    let hanging = ctx
-        .admin
-        .find_hanging_transactions(partitions, before_ms)
-        .await?;
-    if hanging.is_empty() {
-        return Ok(hanging);
-    }
-
-    // Coordinators omit the IDs that the user may not describe, so a healthy transaction would appear to hang. Test
-    // for a wildcard permission with an ID that is unlikely to have its own ACL.
-    match describe(ctx, "thalweg-console-permission-check").await {
-        Ok(_) => Ok(hanging),
-        Err(error) if error.code() == Some(ErrorCode::TransactionalIdAuthorizationFailed) => {
-            let message = "finding hanging transactions requires DESCRIBE on all transactional IDs";
-            Err(HttpError::new(403, message))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Aborts the transaction that starts at `first_offset` of a partition, if it is still hanging.
 pub(crate) async fn abort_hanging(
     Caller { ctx, .. }: Caller,
@@ -249,7 +225,8 @@ pub(crate) async fn abort_hanging(
     }
 
     // `i64::MAX` disables the filter on idle time, because the user has already chosen the transaction.
-    let candidates = find_hanging(&ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
+    let candidates =
+        find_hanging_transactions(&ctx.admin, &[(topic.to_owned(), partition)], i64::MAX).await?;
     let hanging = candidates.iter().find(|candidate| {
         json_integer(candidate.producer.transaction_start_offset) == *first_offset
     });

@@ -245,6 +245,9 @@ impl Admin {
     /// partition, no coordinator has it open, and its producer has written nothing since `before_ms` (milliseconds
     /// since the Unix epoch).
     ///
+    /// Coordinators omit the transactional IDs that you may not describe, so their healthy transactions appear to hang.
+    /// Abort the results only if you have DESCRIBE on all transactional IDs.
+    ///
     /// # Errors
     /// Fails if a leader or coordinator does not respond.
     pub async fn find_hanging_transactions(

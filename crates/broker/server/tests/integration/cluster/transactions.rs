@@ -2,7 +2,9 @@
 //! different nodes, and each is killed once.
 
 use super::nodes::{Cluster, SINGLE_NODE_CONFIGS, parse_record_values, wait_until};
-use crate::cluster::{WAIT_TIMEOUT, connect_client, create_topic, read_partition_values};
+use crate::cluster::{WAIT_TIMEOUT, connect_client, create_topic, produce, read_partition_values};
+use admin_tools::find_hanging_transactions;
+use authorizer::{Acl, Operation, PatternType, Permission, ResourceType};
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer,
     ProducerOptions, ProducerRecord, Start, TransactionOptions,
@@ -365,4 +367,52 @@ async fn metrics_report_the_age_of_a_transaction_until_it_completes() {
         .await
         .expect("the transaction should commit");
     wait_until("no transaction has an age", async || !has_age().await).await;
+}
+
+#[tokio::test]
+async fn transaction_that_the_user_may_not_describe_is_not_reported_as_hanging() {
+    let authorizer = [
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let configs = [&SINGLE_NODE_CONFIGS[..], &authorizer].concat();
+    let cluster = Cluster::start_with("hidden-transaction", 1, 1, &configs);
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+    create_topic(&client, "t", 1).await;
+
+    let producer = transactional_producer(&client).await;
+    producer.begin_transaction().unwrap();
+    produce(&producer, "t", 0..1).await;
+
+    let admin = Admin::new(client);
+    let partitions = [("t".to_owned(), 0)];
+    let hanging = find_hanging_transactions(&admin, &partitions, i64::MAX).await;
+    assert!(hanging.unwrap().is_empty());
+
+    let deny_describe = Acl {
+        resource_type: ResourceType::TransactionalId,
+        name: "*".into(),
+        pattern: PatternType::Literal,
+        principal: "User:*".into(),
+        host: "*".into(),
+        operation: Operation::Describe,
+        permission: Permission::Deny,
+    };
+    admin.create_acls(&[deny_describe]).await.unwrap();
+    wait_until("the transaction is hidden", async || {
+        admin.list_transactions(&[]).await.unwrap().is_empty()
+    })
+    .await;
+
+    let denied = find_hanging_transactions(&admin, &partitions, i64::MAX)
+        .await
+        .unwrap_err();
+    assert_eq!(
+        denied.code(),
+        Some(ErrorCode::TransactionalIdAuthorizationFailed)
+    );
 }
