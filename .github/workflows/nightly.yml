@@ -23,14 +23,16 @@ jobs:
         run: |
           names=$(cargo xtask nightly --list | sed -E 's/^([^ ]+).*/"\1"/' | paste --serial --delimiters=,)
           echo "names=[$names]" >> "$GITHUB_OUTPUT"
-      - run: cargo build --profile dist --locked --no-default-features --package thalweg --package thalweg-sql
+      - run: apt-get update && apt-get install --yes --no-install-recommends debootstrap python3-venv
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: cargo xtask package --images-only amd64
       - uses: actions/upload-artifact@v4
         with:
           name: executables
           retention-days: 7
           path: |
-            target/dist/thalweg
-            target/dist/thalweg-sql
+            target/package/bin-amd64/thalweg
+            target/package/bin-amd64/thalweg-sql
 
   part:
     needs: build
@@ -51,7 +53,9 @@ jobs:
           # The upgrade test builds an older commit.
           fetch-depth: 0
       - uses: ./.github/actions/test-runtimes
-      - run: apt-get install --yes --no-install-recommends busybox-static cpio debootstrap qemu-system-x86
+      - run: >
+          apt-get install --yes --no-install-recommends
+          busybox-static cpio debootstrap qemu-system-x86 qemu-user-static systemd-container
       - uses: actions/download-artifact@v4
         with:
           name: executables

@@ -1,7 +1,8 @@
-"""Builds the test broker packages: a wheel and an npm package for one architecture, and the Rust crate.
+"""Builds the test broker packages: a wheel and an npm package with the executable for one architecture, the npm package
+that selects among those, and the Rust crate.
 
 `cargo xtask package` and the conformance tests run this script. It needs only the standard library and Cargo. The wheel
-and the npm package are reproducible: their files have a fixed order and timestamp.
+and the npm packages are reproducible: their files have a fixed order and timestamp.
 """
 
 import argparse
@@ -10,6 +11,8 @@ import gzip
 import hashlib
 import io
 import json
+import os
+import re
 import shutil
 import subprocess
 import tarfile
@@ -37,10 +40,20 @@ def mode_of(path: str) -> int:
     return 0o755 if path.endswith("/bin/thalweg") else 0o644
 
 
+def platform_tag(executable: bytes, architecture: str) -> str:
+    """Returns the wheel's platform (PEP 600), which names the newest glibc whose symbols the executable uses."""
+    minor_version = max(int(minor) for minor in re.findall(rb"\0GLIBC_2\.(\d+)", executable))
+    machine, _ = ARCHITECTURES[architecture]
+    return f"manylinux_2_{minor_version}_{machine}"
+
+
 def build_wheel(options: argparse.Namespace) -> None:
-    stem, tag = f"{MODULE}-{options.version}", f"py3-none-linux_{ARCHITECTURES[options.architecture][0]}"
+    executable = options.executable.read_bytes()
+    stem = f"{MODULE}-{options.version}"
+    tag = f"py3-none-{platform_tag(executable, options.architecture)}"
     info = f"{stem}.dist-info"
-    files = read_files(HERE / "python" / MODULE, MODULE) | {f"{MODULE}/bin/thalweg": options.executable.read_bytes()}
+
+    files = read_files(HERE / "python" / MODULE, MODULE) | {f"{MODULE}/bin/thalweg": executable}
     files |= {f"{info}/licenses/{path.name}": path.read_bytes() for path in options.license}
     metadata = ["Metadata-Version: 2.4", f"Name: {NAME}", f"Version: {options.version}", f"Summary: {SUMMARY}"]
     metadata += ["License-Expression: Apache-2.0", *(f"License-File: {path.name}" for path in options.license)]
@@ -63,14 +76,29 @@ def build_wheel(options: argparse.Namespace) -> None:
             wheel.writestr(entry, data, zipfile.ZIP_DEFLATED, options.compression_level)
 
 
-def build_npm_package(options: argparse.Namespace) -> None:
-    cpu = ARCHITECTURES[options.architecture][1]
-    manifest = {"name": NAME, "version": options.version, "description": SUMMARY, "license": "Apache-2.0"}
-    manifest |= {"main": "index.js", "types": "index.d.ts", "os": ["linux"], "cpu": [cpu], "engines": {"node": ">=18"}}
-    files = {"package/package.json": json.dumps(manifest, indent=2).encode()} | read_files(HERE / "npm", "package")
-    files |= {f"package/{path.name}": path.read_bytes() for path in options.license}
-    files["package/bin/thalweg"] = options.executable.read_bytes()
-    target = options.out / f"{NAME}-{options.version}-linux-{cpu}.tgz"
+def build_npm_packages(options: argparse.Namespace) -> None:
+    """Builds the package that users name, which installs anywhere, and the optional one with this executable."""
+    _, cpu = ARCHITECTURES[options.architecture]
+    platform = {"name": f"{NAME}-linux-{cpu}", "os": ["linux"], "cpu": [cpu], "libc": ["glibc"]}
+    write_npm_package(options, platform, {"package/bin/thalweg": options.executable.read_bytes()}, options.license)
+
+    executables = {f"{NAME}-linux-{cpu}": options.version for _, cpu in ARCHITECTURES.values()}
+    main = {"name": NAME, "main": "index.js", "types": "index.d.ts", "engines": {"node": ">=18"}}
+    main["optionalDependencies"] = executables
+    write_npm_package(options, main, read_files(HERE / "npm", "package"), [ROOT / "LICENSE"])
+
+
+def write_npm_package(options: argparse.Namespace, manifest: dict, files: Files, licenses: list[Path]) -> None:
+    manifest = manifest | {"version": options.version, "description": SUMMARY, "license": "Apache-2.0"}
+
+    # npm accepts a provenance statement only from the repository that the package names.
+    if repository := os.environ.get("THALWEG_REPOSITORY_URL"):
+        manifest["repository"] = {"type": "git", "url": f"git+{repository}.git"}
+
+    files = {"package/package.json": json.dumps(manifest, indent=2).encode()} | files
+    files |= {f"package/{path.name}": path.read_bytes() for path in licenses}
+
+    target = options.out / f"{manifest['name']}-{options.version}.tgz"
     with gzip.GzipFile(target, "wb", options.compression_level, mtime=0) as compressed:
         with tarfile.open(fileobj=compressed, mode="w") as archive:
             for path, data in files.items():
@@ -98,7 +126,7 @@ def main() -> None:
     options = parser.parse_args()
     options.out.mkdir(parents=True, exist_ok=True)
     build_wheel(options)
-    build_npm_package(options)
+    build_npm_packages(options)
     build_crate(options)
 
 

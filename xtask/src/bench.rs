@@ -29,7 +29,14 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     };
 
     if args.first() == Some(&"sql") {
-        return process::run(root, &[&["sh", "bench/sql/run"][..], &args[1..]].concat());
+        let mut command = [&["sh", "bench/sql/run"][..], &args[1..]].concat();
+
+        let node;
+        if !has_option(&["--binary", "--help", "-h"]) {
+            node = measured_node(root)?;
+            command.extend(["--binary", &node]);
+        }
+        return process::run(root, &command);
     }
     if has_option(&["--gate"]) {
         builds::build(&steps, Targets::Scenarios)?;
@@ -44,7 +51,6 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     }
 
     let python = external_tools::python_with_clients()?.display().to_string();
-    let configured_node = std::env::var(NODE_VARIABLE).ok();
     let measures = !has_option(&["--page", "--list", "--help", "-h"]);
     if measures {
         external_tools::kafka_jars()?;
@@ -52,12 +58,13 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     if measures && args.first() == Some(&"mirror") {
         external_tools::engines::jars("mirror-maker")?;
     }
-    if measures && configured_node.is_none() && !has_option(&["--binary", "--bootstrap-server"]) {
-        process::run(
-            root,
-            &[&["cargo", "build"][..], &builds::SHIPPED_BUILD_OPTIONS].concat(),
-        )?;
-    }
+
+    let needs_node = measures && !has_option(&["--binary", "--bootstrap-server"]);
+    let node = if needs_node {
+        measured_node(root)?
+    } else {
+        configured_node()
+    };
 
     let runs_suite = !matches!(args.first(), Some(&("startup" | "mirror" | "budgets")));
     if measures && runs_suite && !has_option(&["--bootstrap-server"]) {
@@ -80,22 +87,32 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         Some((&"budgets", options)) => [&[python.as_str(), "-B", BUDGETS_SCRIPT], options].concat(),
         _ => [&[python.as_str(), "-B", SUITE_DIR], &args[..]].concat(),
     };
-    let node =
-        configured_node.unwrap_or_else(|| target_dir().join("dist/thalweg").display().to_string());
     process::run_with_env(root, &command, &[(NODE_VARIABLE, node.as_str())])
+}
+
+/// Returns the node that [`NODE_VARIABLE`] names, or an empty string.
+fn configured_node() -> String {
+    std::env::var(NODE_VARIABLE).unwrap_or_default()
+}
+
+/// Returns the node that [`NODE_VARIABLE`] names, or else builds and returns the one that we ship.
+fn measured_node(root: &Path) -> Result<String, String> {
+    let configured = configured_node();
+    if !configured.is_empty() {
+        return Ok(configured);
+    }
+
+    let dir = builds::build_shipped(root)?;
+    Ok(dir.join("thalweg").display().to_string())
 }
 
 /// Builds and runs the comparison of the Rust client with rust-rdkafka, which is a workspace of its own.
 fn compare_clients(root: &Path, options: &[&str]) -> Result<(), String> {
-    let configured_node = std::env::var(NODE_VARIABLE).ok();
-    if configured_node.is_none() && !options.contains(&"--binary") {
-        process::run(
-            root,
-            &[&["cargo", "build"][..], &builds::SHIPPED_BUILD_OPTIONS].concat(),
-        )?;
-    }
-    let node =
-        configured_node.unwrap_or_else(|| target_dir().join("dist/thalweg").display().to_string());
+    let node = if options.contains(&"--binary") {
+        configured_node()
+    } else {
+        measured_node(root)?
+    };
 
     // The client is measured with the dependency versions that the workspace tests.
     std::fs::copy(

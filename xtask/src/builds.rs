@@ -1,17 +1,13 @@
 //! The two builds that tests run against: the test build, and the build that we ship.
 
 use crate::cargo::BuildReport;
-use crate::crate_cache;
 use crate::steps::StepRunner;
+use crate::{crate_cache, package};
 use conformance::harness::target_dir;
 use std::path::{Path, PathBuf};
 
 /// Cargo with the configuration of the test build.
 pub(crate) const TESTING_CARGO: [&str; 3] = ["cargo", "--config", ".cargo/testing.toml"];
-
-/// The options with which Cargo builds the executables that we ship.
-pub(crate) const SHIPPED_BUILD_OPTIONS: [&str; 3] =
-    ["--profile=dist", "--locked", "--no-default-features"];
 
 /// The environment variable that makes the harnesses test another node than that of the test build.
 pub(crate) const NODE_VARIABLE: &str = "THALWEG_CONFORMANCE_BINARY";
@@ -126,18 +122,7 @@ pub(crate) fn node_under_test(steps: &StepRunner<'_>) -> Result<PathBuf, String>
     Ok(executable("thalweg").into())
 }
 
-/// Builds the executables that we ship, for this machine's C library. Returns their directory.
-pub(crate) fn build_shipped(steps: &StepRunner<'_>) -> Result<PathBuf, String> {
-    let build = [
-        "cargo",
-        "build",
-        "--package=thalweg",
-        "--package=thalweg-sql",
-    ];
-    steps.run(
-        "shipped build",
-        &[&build[..], &SHIPPED_BUILD_OPTIONS].concat(),
-    )?;
-
-    Ok(target_dir().join("dist"))
+/// Builds the executables that the packages for this machine contain. Returns their directory.
+pub(crate) fn build_shipped(root: &Path) -> Result<PathBuf, String> {
+    package::compile(root, package::Architecture::host()?)
 }

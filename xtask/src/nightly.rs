@@ -55,7 +55,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     );
 
     let steps = StepRunner::new(root);
-    let node = shipped_node(&steps, &options)?;
+    let node = shipped_node(root, &options)?;
 
     let mut failures = Vec::new();
     let mut failed_part_count = 0;
@@ -84,7 +84,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
 }
 
 /// Returns the path of the node that we ship, if a selected part needs it.
-fn shipped_node(steps: &StepRunner<'_>, options: &Options) -> Result<Option<String>, String> {
+fn shipped_node(root: &Path, options: &Options) -> Result<Option<String>, String> {
     if options
         .parts
         .iter()
@@ -95,7 +95,7 @@ fn shipped_node(steps: &StepRunner<'_>, options: &Options) -> Result<Option<Stri
 
     let dir = match &options.executables {
         Some(dir) => dir.clone(),
-        None => builds::build_shipped(steps)?,
+        None => builds::build_shipped(root)?,
     };
     if let Some(missing) = ["thalweg", "thalweg-sql"]
         .iter()

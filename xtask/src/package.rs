@@ -1,44 +1,45 @@
-//! `cargo xtask package [OPTION..] [ARCHITECTURE..]`: builds the release artifacts in `target/package`: an archive of
-//! static binaries, a Debian package, two container images and the test broker packages, with their sizes and
-//! checksums. Architectures use Debian's names, and the default is all of them.
+//! `cargo xtask package [OPTION..] [ARCHITECTURE..]`: builds the release artifacts in `target/package`: an archive, a
+//! Debian package, two container images, the Helm chart and the test broker packages, with an SBOM and checksums.
+//! Architectures use Debian's names, and the default is all of them.
 //!
 //! - `--executables DIR` packages the executables in `DIR`, which are for this machine, instead of compiling them.
-//! - `--images-only` builds only the container images.
+//! - `--images-only` builds only the container images and the chart.
 //! - `--out DIR` replaces `target/package`.
-//! - `--try` tests the Debian package afterward.
+//! - `--try` installs and runs the artifacts afterward.
 //!
-//! Binaries are linked with musl, so that one file runs on every Linux. Zig compiles the few C parts and cross-links.
 //! Archives are reproducible: they use the timestamp of the last commit.
 
 mod debian;
+mod dependencies;
 mod helm_chart;
 mod image;
 mod install_test;
 mod kafka_image;
 mod notices;
+mod sbom;
 mod test_broker;
+mod toolchain;
 
-use crate::{builds, process};
+pub(crate) use toolchain::{Architecture, compile};
+
+use crate::process;
 use image::Image;
 use std::path::{Path, PathBuf};
 
 /// The output directory, relative to the workspace root.
 const OUT_DIR: &str = "target/package";
-/// The directory where the compiler and linker are cached between runs, relative to the workspace root.
-const TOOLCHAIN_DIR: &str = "target/tools/builder";
+/// The script that tests all artifacts but the Debian package.
+const ARTIFACT_TEST: &str = "tests/packages/run";
 
-/// The supported architectures, each as its Debian name and its Rust target triple. Container images use the Debian
-/// name too.
-const ARCHITECTURES: [(&str, &str); 2] = [
-    ("amd64", "x86_64-unknown-linux-musl"),
-    ("arm64", "aarch64-unknown-linux-musl"),
-];
+const ARGUMENTS: &str = "amd64, arm64, --executables DIR, --images-only, --out DIR or --try";
 
 /// The executables that every package contains.
 const EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
 
 /// The license files that every package contains.
 const LICENSE_FILES: [&str; 2] = ["LICENSE", "THIRD-PARTY-NOTICES"];
+/// The SBOM's name in a package.
+const SBOM_FILE: &str = "sbom.cdx.json";
 /// The directory of the license files in the Debian package and the image.
 const DOC_DIR: &str = "usr/share/doc/thalweg";
 
@@ -58,196 +59,185 @@ struct Release {
 
 /// The command's arguments.
 #[derive(Default)]
-struct Options<'a> {
-    /// The requested architectures, or none for all.
-    architectures: Vec<&'a str>,
+struct Options {
+    architectures: Vec<Architecture>,
     executables: Option<PathBuf>,
     out: Option<PathBuf>,
     images_only: bool,
     tests_install: bool,
 }
 
-impl<'a> Options<'a> {
-    fn parse(args: &'a [String]) -> Result<Options<'a>, String> {
+impl Options {
+    fn parse(args: &[String]) -> Result<Options, String> {
         let mut options = Options::default();
         let mut args = args.iter().map(String::as_str);
         while let Some(arg) = args.next() {
-            let mut dir = || {
-                let dir = Path::new(
-                    args.next()
-                        .ok_or_else(|| format!("{arg} needs a directory"))?,
-                );
-                std::path::absolute(dir).map_err(path_error(dir))
-            };
             match arg {
                 "--try" => options.tests_install = true,
                 "--images-only" => options.images_only = true,
-                "--executables" => options.executables = Some(dir()?),
-                "--out" => options.out = Some(dir()?),
-                _ if ARCHITECTURES.iter().any(|(known, _)| *known == arg) => {
-                    options.architectures.push(arg)
-                }
-                _ => {
-                    return Err(format!(
-                        "unknown argument `{arg}`: use amd64, arm64, --executables DIR, --images-only, --out DIR or --try"
-                    ));
-                }
+                "--executables" => options.executables = Some(parse_dir(arg, args.next())?),
+                "--out" => options.out = Some(parse_dir(arg, args.next())?),
+                "amd64" => options.architectures.push(Architecture::Amd64),
+                "arm64" => options.architectures.push(Architecture::Arm64),
+                _ => return Err(format!("unknown argument `{arg}`: use {ARGUMENTS}")),
             }
         }
+
         if options.images_only && options.tests_install {
-            return Err(
-                "--try tests the Debian package, which --images-only does not build".to_owned(),
-            );
+            return Err("--try tests packages that --images-only does not build".to_owned());
         }
-        if options.executables.is_some() {
-            let host = ARCHITECTURES
-                .iter()
-                .find(|(_, target)| target.starts_with(std::env::consts::ARCH));
-            let (host, _) = host.ok_or("this machine's architecture is not supported")?;
-            if options.architectures.iter().any(|name| name != host) {
-                return Err(format!(
-                    "--executables can package only this machine's architecture, {host}"
-                ));
-            }
-            options.architectures = vec![*host];
-        }
+
+        options.architectures = options.select_architectures()?;
         Ok(options)
     }
+
+    /// Returns the requested architectures once each, or the default.
+    fn select_architectures(&self) -> Result<Vec<Architecture>, String> {
+        if self.executables.is_some() {
+            let host = Architecture::host()?;
+            if self.architectures.iter().any(|other| *other != host) {
+                let name = host.name();
+                return Err(format!("--executables is only for this machine's {name}"));
+            }
+            return Ok(vec![host]);
+        }
+
+        let mut selected = Architecture::ALL.to_vec();
+        if !self.architectures.is_empty() {
+            selected.retain(|architecture| self.architectures.contains(architecture));
+        }
+        Ok(selected)
+    }
+}
+
+fn parse_dir(option: &str, value: Option<&str>) -> Result<PathBuf, String> {
+    let Some(dir) = value.map(Path::new) else {
+        return Err(format!("{option} needs a directory"));
+    };
+    std::path::absolute(dir).map_err(path_error(dir))
+}
+
+pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
+    let options = Options::parse(args)?;
+    let out = options.out.clone().unwrap_or_else(|| root.join(OUT_DIR));
+    create_out_dir(&out)?;
+
+    let commit_time = process::run_for_stdout(root, &["git", "log", "-1", "--format=%ct"])?;
+    let release = Release {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        time: commit_time.trim().to_owned(),
+    };
+
+    let mut all = Vec::new();
+    for &architecture in &options.architectures {
+        let compiled_dir = match &options.executables {
+            Some(dir) => dir.clone(),
+            None => compile(root, architecture)?,
+        };
+        all.push(collect_files(
+            root,
+            &out,
+            &release,
+            architecture,
+            &compiled_dir,
+        )?);
+    }
+
+    if !options.images_only {
+        for built in &all {
+            build_packages(root, &out, &release, built)?;
+        }
+    }
+    for image in [Image::Minimal, Image::Kafka] {
+        image.build(root, &out, &release, &all)?;
+    }
+    helm_chart::build_chart(root, &out, &release)?;
+    write_checksums(&out)?;
+
+    if options.tests_install {
+        process::run(root, &[ARTIFACT_TEST, &out.display().to_string()])?;
+        install_test::run(root, &out, &release)?;
+    }
+    Ok(())
 }
 
 /// Creates an empty output directory. An existing one is replaced only if it is empty or holds an earlier run's output.
 fn create_out_dir(out: &Path) -> Result<(), String> {
     if out.exists() {
-        let is_output = ARCHITECTURES
+        let is_empty = std::fs::read_dir(out)
+            .map_err(path_error(out))?
+            .next()
+            .is_none();
+        let is_output = Architecture::ALL
             .iter()
-            .any(|(name, _)| out.join(format!("bin-{name}")).is_dir());
-        if !is_output
-            && std::fs::read_dir(out)
-                .map_err(path_error(out))?
-                .next()
-                .is_some()
-        {
+            .any(|architecture| files_dir(out, *architecture).is_dir());
+        if !is_empty && !is_output {
             return Err(format!(
                 "{} contains other files: delete it, or choose another with --out",
                 out.display()
             ));
         }
+
         std::fs::remove_dir_all(out).map_err(path_error(out))?;
     }
+
     std::fs::create_dir_all(out).map_err(path_error(out))
 }
 
-pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
-    let options = Options::parse(args)?;
-    let is_requested =
-        |name: &str| options.architectures.is_empty() || options.architectures.contains(&name);
-    let out = options.out.clone().unwrap_or_else(|| root.join(OUT_DIR));
-    create_out_dir(&out)?;
-    let release = Release {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        time: process::run_for_stdout(root, &["git", "log", "-1", "--format=%ct"])?
-            .trim()
-            .to_owned(),
-    };
-    let mut all = Vec::new();
-    for (architecture, target) in ARCHITECTURES
-        .into_iter()
-        .filter(|(name, _)| is_requested(name))
-    {
-        let built = BuiltExecutables {
-            architecture,
-            dir: out.join(format!("bin-{architecture}")),
-        };
-        let compiled = options
-            .executables
-            .clone()
-            .map_or_else(|| compile(root, target), Ok)?;
-        std::fs::create_dir_all(&built.dir).map_err(path_error(&built.dir))?;
-        for name in EXECUTABLES {
-            std::fs::copy(compiled.join(name), built.dir.join(name))
-                .map_err(path_error(&compiled.join(name)))?;
-        }
-        let [license, third_party] = LICENSE_FILES;
-        std::fs::copy(root.join(license), built.dir.join(license))
-            .map_err(path_error(&built.dir))?;
-        std::fs::write(built.dir.join(third_party), notices::render(root, target)?)
-            .map_err(path_error(&built.dir))?;
-        if options.images_only {
-            all.push(built);
-            continue;
-        }
-        let archive = out.join(format!(
-            "thalweg-{}-linux-{architecture}.tar",
-            release.version
-        ));
-        create_tar_archive(root, &built.dir, &archive, &release, "0")?;
-        process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;
-        debian::build_deb(root, &out, &release, &built)?;
-        test_broker::build_packages(root, &out, &release, &built)?;
-        all.push(built);
-    }
-    [Image::Minimal, Image::Kafka]
-        .into_iter()
-        .try_for_each(|image| image.build(root, &out, &release, &all))?;
-    helm_chart::build_chart(root, &out, &release)?;
-    write_checksums(&out)?;
-    if options.tests_install {
-        install_test::run(root, &out, &release)
-    } else {
-        Ok(())
-    }
+/// Returns the directory with the files that every package for `architecture` contains.
+fn files_dir(out: &Path, architecture: Architecture) -> PathBuf {
+    out.join(format!("bin-{}", architecture.name()))
 }
 
-/// Compiles the executables for a package, and returns their directory.
-fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
-    let installed = process::run_for_stdout(root, &["rustup", "target", "list", "--installed"])?;
-    if !installed.lines().any(|known| known == target) {
-        process::run(root, &["rustup", "target", "add", target])?;
+/// Puts the executables, the license files and the SBOM into one directory.
+fn collect_files(
+    root: &Path,
+    out: &Path,
+    release: &Release,
+    architecture: Architecture,
+    compiled_dir: &Path,
+) -> Result<BuiltExecutables, String> {
+    let dir = files_dir(out, architecture);
+    std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
+
+    for name in EXECUTABLES {
+        let compiled = compiled_dir.join(name);
+        std::fs::copy(&compiled, dir.join(name)).map_err(path_error(&compiled))?;
     }
-    let mut build = vec!["cargo", "zigbuild", "--target", target];
-    build.extend(builds::SHIPPED_BUILD_OPTIONS);
-    build.extend(EXECUTABLES.iter().flat_map(|name| ["--package", *name]));
-    if process::succeeds(root, &["cargo", "zigbuild", "--version"]) {
-        process::run(root, &build)?;
-    } else {
-        let path = ensure_toolchain(root)?;
-        process::run_with_env(root, &build, &[("PATH", &path)])?;
-    }
-    let dir =
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(dir.join(target).join("dist"))
+
+    let dependencies = dependencies::list(root, architecture)?;
+    let notices = notices::render(root, &dependencies)?;
+    let sbom = sbom::render(&release.version, &dependencies);
+
+    let [license, third_party] = LICENSE_FILES;
+    std::fs::copy(root.join(license), dir.join(license)).map_err(path_error(&dir))?;
+    std::fs::write(dir.join(third_party), notices).map_err(path_error(&dir))?;
+    std::fs::write(dir.join(SBOM_FILE), sbom).map_err(path_error(&dir))?;
+
+    Ok(BuiltExecutables {
+        architecture: architecture.name(),
+        dir,
+    })
 }
 
-/// Installs the compiler and linker if needed. Returns a `PATH` that starts with them.
-fn ensure_toolchain(root: &Path) -> Result<String, String> {
-    let toolchain_dir = root.join(TOOLCHAIN_DIR);
-    let bin = toolchain_dir.join("bin");
-    if !bin.join("cargo-zigbuild").exists() {
-        let toolchain_dir = toolchain_dir.display().to_string();
-        process::run(root, &["python3", "-m", "venv", &toolchain_dir])?;
-        let python = bin.join("python").display().to_string();
-        let install = [
-            "-m",
-            "pip",
-            "install",
-            "--quiet",
-            "--no-deps",
-            "--require-hashes",
-            "--only-binary=:all:",
-        ];
-        let install = [
-            &[&*python],
-            &install[..],
-            &["--requirement", "packaging/builder.txt"],
-        ]
-        .concat();
-        process::run(root, &install)?;
-    }
-    Ok(format!(
-        "{}:{}",
-        bin.display(),
-        std::env::var("PATH").unwrap_or_default()
-    ))
+/// Builds the artifacts that exist once for each architecture.
+fn build_packages(
+    root: &Path,
+    out: &Path,
+    release: &Release,
+    built: &BuiltExecutables,
+) -> Result<(), String> {
+    let stem = format!("thalweg-{}-linux-{}", release.version, built.architecture);
+
+    let archive = out.join(format!("{stem}.tar"));
+    create_tar_archive(root, &built.dir, &archive, release, "0")?;
+    process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;
+
+    let sbom = out.join(format!("{stem}.cdx.json"));
+    std::fs::copy(built.dir.join(SBOM_FILE), &sbom).map_err(path_error(&sbom))?;
+
+    debian::build_deb(root, out, release, built)?;
+    test_broker::build_packages(root, out, release, built)
 }
 
 /// Creates a reproducible tar archive of a directory, with all files owned by `owner`.

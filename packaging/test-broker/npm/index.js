@@ -2,8 +2,20 @@
 'use strict'
 
 const { spawn } = require('node:child_process')
-const { join } = require('node:path')
 const { createInterface } = require('node:readline')
+
+// The executable is in an optional dependency, which npm installs only on the platform that it is built for.
+function findExecutable () {
+  if (process.env.THALWEG_EXECUTABLE) return process.env.THALWEG_EXECUTABLE
+
+  const name = `thalweg-test-broker-${process.platform}-${process.arch}`
+  try {
+    return require.resolve(`${name}/bin/thalweg`)
+  } catch (cause) {
+    const advice = 'It exists for Linux with glibc on x64 and arm64. Elsewhere, build thalweg and set THALWEG_EXECUTABLE'
+    throw new Error(`the package ${name}, which contains the executable, is not installed. ${advice}`, { cause })
+  }
+}
 
 // The `thalweg dev --control` process. It responds to requests in order, with one JSON line each.
 class ControlledProcess {
@@ -13,7 +25,7 @@ class ControlledProcess {
   #closed
 
   constructor (args) {
-    const executable = process.env.THALWEG_EXECUTABLE || join(__dirname, 'bin', 'thalweg')
+    const executable = findExecutable()
     this.#child = spawn(executable, args, { stdio: ['pipe', 'pipe', 'inherit'] })
     this.#child.on('error', error => {
       this.#failure ??= `cannot run ${executable}: ${error.code}; check THALWEG_EXECUTABLE`

@@ -313,7 +313,7 @@ pub(super) static PARTS: [Part; 32] = [
     },
     Part {
         name: "packages",
-        description: "the packages for every architecture, and the installation of one",
+        description: "the packages for every architecture: installed, and run on this machine or under QEMU",
         build: Build::Own,
         schedule: Schedule::Once,
         commands: |_| vec!["cargo xtask package --try".into()],

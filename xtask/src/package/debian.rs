@@ -1,6 +1,9 @@
 //! Builds the Debian package: the executables, the systemd unit, the configuration and the guide.
 
-use super::{BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, path_error};
+use super::toolchain::GLIBC_VERSION;
+use super::{
+    BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, SBOM_FILE, path_error,
+};
 use crate::process;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -55,7 +58,7 @@ pub(super) fn build_deb(
     for (from, to, mode) in PACKAGED_FILES {
         install_file(&root.join(from), &tree.join(to), mode)?;
     }
-    for name in LICENSE_FILES {
+    for name in LICENSE_FILES.into_iter().chain([SBOM_FILE]) {
         install_file(
             &built.dir.join(name),
             &tree.join(DOC_DIR).join(name),
@@ -88,6 +91,7 @@ pub(super) fn build_deb(
     let text = std::fs::read_to_string(&template).map_err(path_error(&template))?;
     let text = text
         .replace("@VERSION@", &release.version)
+        .replace("@GLIBC_VERSION@", GLIBC_VERSION)
         .replace("@ARCHITECTURE@", built.architecture)
         .replace(
             "@INSTALLED_KIB@",

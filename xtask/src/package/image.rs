@@ -4,14 +4,12 @@
 
 use super::kafka_image;
 use super::{
-    BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, create_tar_archive, path_error,
-    sha256,
+    BuiltExecutables, DOC_DIR, EXECUTABLES, LICENSE_FILES, Release, SBOM_FILE, create_tar_archive,
+    path_error, sha256,
 };
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// The only command that a Dockerfile may run. This builder sets the owners in the layer instead.
@@ -21,7 +19,7 @@ const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The images that a release has.
 #[derive(Clone, Copy)]
 pub(super) enum Image {
-    /// The image for production, which has only the executables.
+    /// The image for production, which has only the executables and their libraries.
     Minimal,
     /// The image that replaces `apache/kafka` and `confluentinc/cp-kafka`.
     Kafka,
@@ -72,33 +70,9 @@ impl Image {
         let mut manifests = Vec::new();
         for built in all {
             let tree = out.join(self.context_dir()).join(built.architecture);
-            for dir in ["usr/bin", DOC_DIR]
-                .into_iter()
-                .chain(owned.iter().map(|dir| dir.path))
-            {
-                std::fs::create_dir_all(tree.join(dir)).map_err(path_error(&tree))?;
-            }
-            for (names, dir) in [(EXECUTABLES, "usr/bin"), (LICENSE_FILES, DOC_DIR)] {
-                for name in names {
-                    std::fs::copy(built.dir.join(name), tree.join(dir).join(name))
-                        .map_err(path_error(&tree))?;
-                }
-            }
-            let is_dynamic = is_dynamically_linked(&built.dir.join(EXECUTABLES[0]))?;
-            match self {
-                Image::Minimal if is_dynamic => {
-                    kafka_image::add_libraries(root, built.architecture, &tree)?
-                }
-                Image::Minimal => {}
-                Image::Kafka => kafka_image::add_files(root, built.architecture, &tree)?,
-            }
-            // Only development builds are linked dynamically. They are large, and their images are not distributed.
-            let layer = layout.build_layer(
-                &tree,
-                &owned,
-                release,
-                if is_dynamic { "--fast" } else { "--best" },
-            )?;
+            self.assemble_files(root, built, &owned, &tree)?;
+
+            let layer = layout.build_layer(&tree, &owned, release)?;
             manifests.push(layout.write_manifest(built, &config, &layer, release)?);
         }
         let index = json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
@@ -107,15 +81,36 @@ impl Image {
         let archive = out.join(format!("{}-{}-oci.tar", self.name(), release.version));
         create_tar_archive(root, &layout.dir, &archive, release, "0")
     }
-}
 
-/// Returns whether an executable names glibc's dynamic loader, which an ELF file does in its first page.
-fn is_dynamically_linked(executable: &Path) -> Result<bool, String> {
-    let mut page = Vec::new();
-    File::open(executable)
-        .and_then(|file| file.take(4096).read_to_end(&mut page))
-        .map_err(path_error(executable))?;
-    Ok(String::from_utf8_lossy(&page).contains("/ld-linux"))
+    /// Fills the directory `tree` with the image's files.
+    fn assemble_files(
+        self,
+        root: &Path,
+        built: &BuiltExecutables,
+        owned: &[OwnedDir<'_>],
+        tree: &Path,
+    ) -> Result<(), String> {
+        // The Dockerfile copies `lib64` for every architecture, although only amd64 has a file there.
+        let dirs = ["usr/bin", "lib64", DOC_DIR];
+        for dir in dirs.into_iter().chain(owned.iter().map(|dir| dir.path)) {
+            std::fs::create_dir_all(tree.join(dir)).map_err(path_error(tree))?;
+        }
+
+        let copy = |name: &str, dir: &str| {
+            std::fs::copy(built.dir.join(name), tree.join(dir).join(name)).map_err(path_error(tree))
+        };
+        for name in EXECUTABLES {
+            copy(name, "usr/bin")?;
+        }
+        for name in LICENSE_FILES.into_iter().chain([SBOM_FILE]) {
+            copy(name, DOC_DIR)?;
+        }
+
+        match self {
+            Image::Minimal => kafka_image::add_libraries(root, built.architecture, tree),
+            Image::Kafka => kafka_image::add_files(root, built.architecture, tree),
+        }
+    }
 }
 
 /// A directory to which a Dockerfile gives an owner, with `COPY --chown` or [`RUN_CHOWN`].
@@ -187,13 +182,12 @@ impl OciLayout<'_> {
         })
     }
 
-    /// Builds the layer, in which root owns everything but the `owned` directories. `level` is an option of gzip.
+    /// Builds the layer, in which root owns everything but the `owned` directories.
     fn build_layer(
         &self,
         tree: &Path,
         owned: &[OwnedDir<'_>],
         release: &Release,
-        level: &str,
     ) -> Result<Layer, String> {
         let layer = self.dir.join("layer.tar");
         let paths = [tree, &*layer].map(|path| path.display().to_string());
@@ -243,7 +237,7 @@ impl OciLayout<'_> {
             ));
         }
         let diff_id = format!("sha256:{}", sha256(self.root, &layer)?);
-        process::run(self.root, &["gzip", "--no-name", level, &paths[1]])?;
+        process::run(self.root, &["gzip", "--no-name", &paths[1]])?;
         Ok(Layer {
             blob: self.store_blob(&layer.with_extension("tar.gz"))?,
             diff_id,

@@ -12,14 +12,26 @@ const SCRIPTS_DIR: &str = "packaging/container/kafka/root";
 const PACKAGES_DIR: &str = "target/tools/image-base";
 const DEBIAN_SUITE: &str = "bookworm";
 
-/// The packages that a dynamically linked executable needs. `gcc-12-base` has the license of `libgcc-s1`.
-const LIBRARY_PACKAGES: [&str; 3] = ["libc6", "libgcc-s1", "gcc-12-base"];
+/// The C library and MIT Kerberos. Only a development build needs `libgcc-s1`, whose license is in `gcc-12-base`.
+const LIBRARY_PACKAGES: [&str; 9] = [
+    "libc6",
+    "libgcc-s1",
+    "gcc-12-base",
+    "libgssapi-krb5-2",
+    "libkrb5-3",
+    "libk5crypto3",
+    "libkrb5support0",
+    "libcom-err2",
+    "libkeyutils1",
+];
 /// The packages with the shell and tools. Debian's BusyBox has no `nc -z`, which health checks use.
 const TOOL_PACKAGES: [&str; 4] = ["bash", "libtinfo6", "busybox", "netcat-traditional"];
 /// The package with the license texts to which the other packages refer.
 const LICENSES_PACKAGE: &str = "base-files";
 /// The file that lists the unpacked packages.
 const PACKAGE_LIST: &str = "usr/share/doc/thalweg/DEBIAN-PACKAGES";
+/// The directory in which vulnerability scanners look for the packages of an image that has no dpkg database.
+const PACKAGE_STATUS_DIR: &str = "var/lib/dpkg/status.d";
 
 const BUSYBOX_COMMANDS: &str = "[ awk base64 basename cat chmod chown cp cut date df dirname du echo egrep env expr \
     false find grep gzip head hostname id ip kill less ln ls mkdir mktemp mv netstat nslookup pidof ping printf ps pwd \
@@ -79,7 +91,7 @@ pub(super) fn add_files(root: &Path, architecture: &str, tree: &Path) -> Result<
         .map_err(path_error(tree))
 }
 
-/// Adds the C library to an image's root directory, for executables that are linked dynamically.
+/// Adds the libraries that the executables load to an image's root directory.
 pub(super) fn add_libraries(root: &Path, architecture: &str, tree: &Path) -> Result<(), String> {
     unpack(root, architecture, &LIBRARY_PACKAGES, tree)
 }
@@ -99,6 +111,7 @@ fn unpack(root: &Path, architecture: &str, packages: &[&str], tree: &Path) -> Re
         process::run_for_stdout(root, &["bash", "-c", UNPACK, "bash", &package, &tree_path])?;
         let format = "--showformat=${Package} ${Version}, from the source ${source:Package}=${source:Version}\n";
         list += &process::run_for_stdout(root, &["dpkg-deb", "--show", format, &package])?;
+        write_package_status(root, &package, &tree.join(PACKAGE_STATUS_DIR).join(name))?;
     }
     let licenses = find_package(&archives, LICENSES_PACKAGE)?;
     process::run_for_stdout(
@@ -116,31 +129,45 @@ fn unpack(root: &Path, architecture: &str, packages: &[&str], tree: &Path) -> Re
     std::fs::write(tree.join(PACKAGE_LIST), list).map_err(path_error(&tree.join(PACKAGE_LIST)))
 }
 
+/// Writes the control fields of the archive `package` to `path`.
+fn write_package_status(root: &Path, package: &str, path: &Path) -> Result<(), String> {
+    let fields = process::run_for_stdout(root, &["dpkg-deb", "--field", package])?;
+
+    std::fs::create_dir_all(path.with_file_name("")).map_err(path_error(path))?;
+    std::fs::write(path, fields).map_err(path_error(path))
+}
+
 /// Downloads Debian's base packages unless they are cached, and returns their directory. debootstrap verifies them
 /// with Debian's archive key.
 fn download(root: &Path, architecture: &str) -> Result<PathBuf, String> {
     let dir = root
         .join(PACKAGES_DIR)
         .join(format!("{DEBIAN_SUITE}-{architecture}"));
-    let done = dir.join("complete");
-    if !done.exists() {
+    let packages = [&LIBRARY_PACKAGES[..], &TOOL_PACKAGES].concat().join(",");
+
+    // The marker names the packages, so that a longer list causes a new download.
+    let marker = dir.join("complete");
+    let is_cached = std::fs::read_to_string(&marker).is_ok_and(|cached| cached == packages);
+
+    if !is_cached {
         std::fs::create_dir_all(&dir).map_err(path_error(&dir))?;
-        let (arch, include) = (
-            format!("--arch={architecture}"),
-            format!("--include={}", TOOL_PACKAGES.join(",")),
-        );
-        let options = [
+
+        let arch = format!("--arch={architecture}");
+        let include = format!("--include={packages}");
+        let target = dir.display().to_string();
+        let mut command = vec![
             "/usr/sbin/debootstrap",
             "--download-only",
             "--force-check-gpg",
-            "--variant=minbase",
         ];
-        let target = dir.display().to_string();
-        process::run(root, &[&options[..], &[&arch, &include, DEBIAN_SUITE, &target]].concat()).map_err(|reason| {
+        command.extend(["--variant=minbase", &arch, &include, DEBIAN_SUITE, &target]);
+
+        process::run(root, &command).map_err(|reason| {
             format!("cannot download Debian's packages: {reason}. Install debootstrap and debian-archive-keyring")
         })?;
-        std::fs::write(&done, "").map_err(path_error(&done))?;
+        std::fs::write(&marker, packages).map_err(path_error(&marker))?;
     }
+
     Ok(dir.join("var/cache/apt/archives"))
 }
 

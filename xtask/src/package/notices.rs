@@ -1,8 +1,7 @@
 //! Collects the license texts of the third-party code in the executables.
 
-use super::{EXECUTABLES, path_error};
-use crate::process;
-use serde_json::Value;
+use super::dependencies::Dependency;
+use super::path_error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -15,62 +14,31 @@ const OTHER_NOTICES: [&str; 2] = [
     "crates/services/console/assets/vendor/LICENSES.txt",
 ];
 
-/// Returns the notices for `target`: a list of crates with their licenses, then each distinct license text once.
-pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
-    let mut tree = vec![
-        "cargo",
-        "tree",
-        "--locked",
-        "--no-default-features",
-        "--target",
-        target,
-        "--edges=normal",
-        "--prefix=none",
-    ];
-    tree.extend(EXECUTABLES.iter().flat_map(|name| ["--package", name]));
-    let tree = process::run_for_stdout(root, &tree)?;
-    let linked: BTreeSet<String> = tree
-        .lines()
-        .map(|line| line.split(' ').take(2).collect::<Vec<_>>().join(" "))
-        .collect();
-    let metadata = [
-        "cargo",
-        "metadata",
-        "--locked",
-        "--format-version=1",
-        "--filter-platform",
-        target,
-    ];
-    let metadata: Value = serde_json::from_str(&process::run_for_stdout(root, &metadata)?)
-        .map_err(|error| format!("failed to parse the output of cargo metadata: {error}"))?;
-
+/// Returns a list of the crates with their licenses, followed by each distinct license text once.
+pub(super) fn render(root: &Path, dependencies: &[Dependency]) -> Result<String, String> {
     let mut out = String::from("Thalweg includes the following third-party software.\n\n");
     let mut crates_by_text = BTreeMap::<String, BTreeSet<String>>::new();
-    for package in metadata["packages"].as_array().into_iter().flatten() {
-        let field = |name: &str| package[name].as_str().unwrap_or_default();
-        let id = format!("{} v{}", field("name"), field("version"));
-        if package["source"].is_null() || !linked.contains(&id) {
-            continue;
-        }
-        out.push_str(format!("{id} ({}) {}", field("license"), field("repository")).trim_end());
+
+    for dependency in dependencies {
+        let id = dependency.id();
+        let line = format!("{id} ({}) {}", dependency.license, dependency.repository);
+        out.push_str(line.trim_end());
         out.push('\n');
-        let dir = Path::new(field("manifest_path")).with_file_name("");
-        for text in license_texts(&dir).map_err(path_error(&dir))? {
+
+        for text in license_texts(&dependency.dir).map_err(path_error(&dependency.dir))? {
             crates_by_text.entry(text).or_default().insert(id.clone());
         }
     }
+
     for path in OTHER_NOTICES.map(|path| root.join(path)) {
-        out.push_str(&format!(
-            "\n{}",
-            std::fs::read_to_string(&path).map_err(path_error(&path))?
-        ));
+        out.push('\n');
+        out.push_str(&std::fs::read_to_string(&path).map_err(path_error(&path))?);
     }
+
+    let rule = "=".repeat(80);
     for (text, crates) in crates_by_text {
-        out.push_str(&format!(
-            "\n{}\nUsed by {}:\n\n{text}\n",
-            "=".repeat(80),
-            Vec::from_iter(crates).join(", ")
-        ));
+        let users = Vec::from_iter(crates).join(", ");
+        out.push_str(&format!("\n{rule}\nUsed by {users}:\n\n{text}\n"));
     }
     Ok(out)
 }

@@ -130,7 +130,7 @@ pub(super) fn library() -> Result<&'static Library, KerberosError> {
     if cfg!(target_feature = "crt-static") {
         return Err(KerberosError::permanent(
             "GSSAPI (Kerberos) is not available in this statically linked executable, which cannot load MIT Kerberos. \
-             Build from source for a glibc target, as the guide's Kerberos page describes",
+             Use a release package, or build for a glibc target",
         ));
     }
 
