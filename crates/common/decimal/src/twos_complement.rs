@@ -82,8 +82,10 @@ pub fn from_text(text: &str, scale: usize, precision: usize) -> Result<Vec<u8>, 
 /// Returns `None` if that product is not an integer.
 fn scaled_digits(literal: &DecimalLiteral<'_>, scale: usize) -> Option<Vec<u8>> {
     let mut digits: Vec<u8> = literal.digits().collect();
+    // The number is `digits` divided by ten to the power of `written_scale`. At most one of the two counts is positive.
     let written_scale = literal.fraction.len() as i64 - i64::from(literal.exponent);
     let digits_to_drop = (written_scale - scale as i64).max(0);
+    // The caller rejects more than `MAX_DIGITS` digits, so the limit here only bounds the allocation.
     let zeros_to_append = (scale as i64 - written_scale).clamp(0, 2 * MAX_DIGITS as i64);
 
     for _ in 0..digits_to_drop {

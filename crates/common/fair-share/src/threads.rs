@@ -101,11 +101,8 @@ impl UserThreads {
         Ok(lease)
     }
 
+    /// Starts a runtime for `account`, and the thread that monitors its threads and finally shuts it down.
     fn start_pool(&self, account: &Account) -> io::Result<ThreadLease> {
-        let threads = Arc::new(Mutex::new(PoolThreads::default()));
-        let started = Arc::clone(&threads);
-        let stopped = Arc::clone(&threads);
-
         // The monitor starts first, because it must own the runtime: asynchronous code may not drop one.
         let (monitor_tx, monitor_rx) =
             std::sync::mpsc::sync_channel::<(Monitor, tokio::runtime::Runtime)>(1);
@@ -118,15 +115,8 @@ impl UserThreads {
                 }
             })?;
 
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(self.options.workers)
-            .max_blocking_threads(self.options.max_blocking_threads)
-            .thread_name(self.options.name)
-            .thread_stack_size(self.options.stack_bytes)
-            .on_thread_start(move || started.lock().add(OsThread::current()))
-            .on_thread_stop(move || stopped.lock().remove(OsThread::current()))
-            .enable_time()
-            .build()?;
+        let threads = Arc::new(Mutex::new(PoolThreads::default()));
+        let runtime = self.build_runtime(&threads)?;
         let pool = Arc::new(Pool {
             handle: runtime.handle().clone(),
             is_retired: watch::Sender::new(false),
@@ -142,6 +132,25 @@ impl UserThreads {
         assert!(sent.is_ok(), "the monitor thread waits for its pool");
 
         Ok(ThreadLease(pool))
+    }
+
+    /// Builds a runtime that keeps `threads` up to date with the threads that it runs.
+    fn build_runtime(
+        &self,
+        threads: &Arc<Mutex<PoolThreads>>,
+    ) -> io::Result<tokio::runtime::Runtime> {
+        let started = Arc::clone(threads);
+        let stopped = Arc::clone(threads);
+
+        Builder::new_multi_thread()
+            .worker_threads(self.options.workers)
+            .max_blocking_threads(self.options.max_blocking_threads)
+            .thread_name(self.options.name)
+            .thread_stack_size(self.options.stack_bytes)
+            .on_thread_start(move || started.lock().add(OsThread::current()))
+            .on_thread_stop(move || stopped.lock().remove(OsThread::current()))
+            .enable_time()
+            .build()
     }
 }
 

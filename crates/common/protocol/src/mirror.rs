@@ -305,15 +305,16 @@ impl TopicLink<'_> {
             return None;
         }
 
-        let is_selected = |topic: &str| selection.contains(topic);
-        let may_go_first =
-            |topic| kind == CutoverKind::Promotion && self.may_go_first.contains(topic);
-
-        let selected = self
+        // A promotion may take some topics of a link ahead of the others.
+        let is_promotion = kind == CutoverKind::Promotion;
+        let selected = self.topics.iter().find(|topic| {
+            let may_go_first = is_promotion && self.may_go_first.contains(*topic);
+            selection.contains(topic.as_ref()) && !may_go_first
+        })?;
+        let left_out = self
             .topics
             .iter()
-            .find(|topic| is_selected(topic) && !may_go_first(*topic))?;
-        let left_out = self.topics.iter().find(|topic| !is_selected(topic))?;
+            .find(|topic| !selection.contains(topic.as_ref()))?;
 
         Some(format!(
             "{} both {selected} and {left_out}, so they must move together. Add {left_out} to --topics",

@@ -180,14 +180,7 @@ impl BatchBuilder {
 
         let mut rest = self.records.as_slice();
         for index in 0..self.count {
-            let length = take_varint(&mut rest) as usize;
-            let (record, after) = rest.split_at(length);
-            rest = after;
-
-            let mut fields = &record[ATTRIBUTES_BYTES..];
-            let timestamp_delta = take_varint(&mut fields);
-            let _offset_delta = take_varint(&mut fields);
-
+            let (timestamp_delta, fields) = take_record(&mut rest);
             let timestamp = Timestamp(self.base_timestamp.0.wrapping_add(timestamp_delta));
             let half = if index < first_count {
                 &mut halves[0]
@@ -362,6 +355,19 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
             out.extend_from_slice(bytes);
         }
     }
+}
+
+/// Removes a record that a builder has encoded from the start of `records`. Returns its timestamp delta, and its
+/// encoded key, value and headers.
+fn take_record<'a>(records: &mut &'a [u8]) -> (i64, &'a [u8]) {
+    let length = take_varint(records) as usize;
+    let (record, rest) = records.split_at(length);
+    *records = rest;
+
+    let mut fields = &record[ATTRIBUTES_BYTES..];
+    let timestamp_delta = take_varint(&mut fields);
+    let _offset_delta = take_varint(&mut fields);
+    (timestamp_delta, fields)
 }
 
 #[cfg(test)]

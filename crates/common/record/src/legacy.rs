@@ -143,6 +143,7 @@ impl<'a> LegacyMessage<'a> {
         Ok(messages)
     }
 
+    /// Builds the batch that holds `messages`, which this message wraps or consists of. Their offsets must ascend.
     fn build_batch(
         &self,
         codec: Codec,
@@ -181,17 +182,7 @@ impl<'a> LegacyMessage<'a> {
         }
 
         let mut batch = builder.build();
-        // The builder assumes consecutive offsets and create time, so correct the header. The checksum covers
-        // those fields, and must be computed again.
-        let mut header = BatchHeader::parse(&batch)?;
-        header.last_offset_delta = last_offset_delta;
-        if has_append_time {
-            header.attributes |= attribute_bits::LOG_APPEND_TIME;
-        }
-        batch[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
-
-        header.crc = crc32c(&batch[CRC_COVERAGE_START..]);
-        batch[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
+        correct_header(&mut batch, last_offset_delta, has_append_time)?;
         Ok(batch)
     }
 }
@@ -217,4 +208,23 @@ fn take_nullable_bytes<'a>(input: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     }
 
     input.split_off(..usize::try_from(length).ok()?).map(Some)
+}
+
+/// Corrects the header of a built batch, because the builder assumes consecutive offsets and create time.
+fn correct_header(
+    batch: &mut [u8],
+    last_offset_delta: i32,
+    has_append_time: bool,
+) -> Result<(), BatchError> {
+    let mut header = BatchHeader::parse(batch)?;
+    header.last_offset_delta = last_offset_delta;
+    if has_append_time {
+        header.attributes |= attribute_bits::LOG_APPEND_TIME;
+    }
+    batch[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
+
+    // The checksum covers those fields, and must be computed again.
+    header.crc = crc32c(&batch[CRC_COVERAGE_START..]);
+    batch[..BATCH_OVERHEAD].copy_from_slice(&header.to_bytes());
+    Ok(())
 }

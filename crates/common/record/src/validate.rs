@@ -299,6 +299,15 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
         return Err(BatchRejection::invalid_record(reason));
     }
 
+    check_producer(header)?;
+
+    header
+        .codec()
+        .ok_or_else(|| CompressError::UnknownCodec.into())
+}
+
+/// Checks that a batch with a producer ID has a sequence and an epoch, and that one without is not transactional.
+fn check_producer(header: &BatchHeader) -> Result<(), BatchRejection> {
     if header.has_producer_id() {
         if header.base_sequence < 0 || header.producer_epoch.0 < 0 {
             let reason = format!(
@@ -312,10 +321,7 @@ fn check_header(header: &BatchHeader) -> Result<Codec, BatchRejection> {
             "a transactional batch requires a producer ID",
         ));
     }
-
-    header
-        .codec()
-        .ok_or_else(|| CompressError::UnknownCodec.into())
+    Ok(())
 }
 
 /// The result of scanning the records.
@@ -352,31 +358,13 @@ fn scan_records(
         }
     };
 
-    let payload = batch.payload();
-    let count = batch.header.record_count;
     let records_bytes = if codec == Codec::None {
-        scan::scan_slice(payload, count, check_record).map_err(scan_error_to_rejection)?;
+        let payload = batch.payload();
+        scan::scan_slice(payload, batch.header.record_count, check_record)
+            .map_err(scan_error_to_rejection)?;
         payload.len()
     } else {
-        let limits = DecompressionLimits {
-            record: policy.max_decompressed_record_bytes,
-            total: policy.max_decompressed_batch_bytes,
-        };
-        let source = scratch.contexts.reader(codec, payload, limits.total)?;
-        let (decompressed_bytes, result) = scan::scan_stream(
-            source,
-            limits,
-            &mut scratch.window,
-            count,
-            &mut check_record,
-        );
-
-        // A rejected batch counts too, because decompressing it was just as much work.
-        scratch.decompressed_byte_count = scratch
-            .decompressed_byte_count
-            .saturating_add(decompressed_bytes);
-        result.map_err(scan_error_to_rejection)?;
-        decompressed_bytes
+        scan_compressed(batch, codec, policy, scratch, &mut check_record)?
     };
 
     validator.finish()?;
@@ -384,6 +372,34 @@ fn scan_records(
         max_timestamp: Timestamp(max_timestamp),
         records_bytes,
     })
+}
+
+/// Calls `visit` for each record of a compressed batch, and returns the decompressed size of the records.
+#[inline]
+fn scan_compressed(
+    batch: &BatchView<'_>,
+    codec: Codec,
+    policy: &BatchValidationConfig,
+    scratch: &mut CompressionScratch,
+    visit: impl FnMut(ScannedRecord),
+) -> Result<usize, BatchRejection> {
+    let limits = DecompressionLimits {
+        record: policy.max_decompressed_record_bytes,
+        total: policy.max_decompressed_batch_bytes,
+    };
+    let source = scratch
+        .contexts
+        .reader(codec, batch.payload(), limits.total)?;
+    let count = batch.header.record_count;
+    let (decompressed_bytes, result) =
+        scan::scan_stream(source, limits, &mut scratch.window, count, visit);
+
+    // A rejected batch counts too, because decompressing it was just as much work.
+    scratch.decompressed_byte_count = scratch
+        .decompressed_byte_count
+        .saturating_add(decompressed_bytes);
+    result.map_err(scan_error_to_rejection)?;
+    Ok(decompressed_bytes)
 }
 
 #[cold]

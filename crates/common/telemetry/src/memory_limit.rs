@@ -59,6 +59,7 @@ struct LimitedCgroup {
 }
 
 impl LimitedCgroup {
+    /// Returns the cgroup's free memory, and the memory that is available if its page cache is reclaimed too.
     fn usage(&self, read: &dyn Fn(&Path) -> Option<String>) -> MemoryUsage {
         // A cgroup whose usage cannot be read counts as full.
         let used_bytes =

@@ -56,7 +56,6 @@ fn read_metric(metric: &[u8], see: &mut dyn FnMut(&DataPoint<'_>)) -> Result<(),
     const GAUGE_FIELD: u64 = 5;
     const SUM_FIELD: u64 = 7;
     const DATA_POINTS_FIELD: u64 = 1;
-    const TEMPORALITY_FIELD: u64 = 2;
 
     let mut name = "";
     let mut data = None;
@@ -71,6 +70,17 @@ fn read_metric(metric: &[u8], see: &mut dyn FnMut(&DataPoint<'_>)) -> Result<(),
     let Some(data) = data else { return Ok(()) };
 
     // The temporality may follow the data points, so find it in a pass of its own.
+    let is_delta = has_delta_temporality(data)?;
+
+    for_each_message(data, DATA_POINTS_FIELD, &mut |point| {
+        read_point(point, name, is_delta, see)
+    })
+}
+
+/// Returns whether the data points of a `Gauge` or `Sum` are differences from the previous ones.
+fn has_delta_temporality(data: &[u8]) -> Result<bool, MalformedMetrics> {
+    const TEMPORALITY_FIELD: u64 = 2;
+
     let mut is_delta = false;
     for_each_field(data, &mut |number, field| {
         if number == TEMPORALITY_FIELD && field == FieldValue::Varint(DELTA_TEMPORALITY) {
@@ -78,10 +88,7 @@ fn read_metric(metric: &[u8], see: &mut dyn FnMut(&DataPoint<'_>)) -> Result<(),
         }
         Ok(())
     })?;
-
-    for_each_message(data, DATA_POINTS_FIELD, &mut |point| {
-        read_point(point, name, is_delta, see)
-    })
+    Ok(is_delta)
 }
 
 /// Calls `see` for a `NumberDataPoint`, unless it has no value.

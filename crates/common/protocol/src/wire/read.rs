@@ -413,23 +413,36 @@ impl<'a> Reader<'a> {
             }
             previous = Some(tag);
 
-            let size = self.uvarint()? as usize;
-            let mut value = Reader {
-                rest: self.take(size)?,
-                alloc_budget: self.alloc_budget,
-            };
-            let is_known = known(&mut value, tag)?;
-            if !is_known {
-                value.charge_allocation(1, value.remaining() + size_of::<(u32, Vec<u8>)>())?;
-                unknown.push(tag, value.rest.to_vec());
-            } else if value.remaining() > 0 {
-                return Err(DecodeError::TrailingBytes(value.remaining()));
-            }
-
-            // The value has its own reader, but shares the frame's allocation budget.
-            self.alloc_budget = value.alloc_budget;
+            self.read_tag_value(tag, unknown, known)?;
         }
 
+        Ok(())
+    }
+
+    /// Reads the size and value of one tagged field. The value goes to `unknown` unless `known` recognizes the tag, in
+    /// which case `known` must consume all of it.
+    fn read_tag_value(
+        &mut self,
+        tag: u32,
+        unknown: &mut UnknownTags,
+        known: &mut dyn FnMut(&mut Self, u32) -> Result<bool, DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let size = self.uvarint()? as usize;
+        let mut value = Reader {
+            rest: self.take(size)?,
+            alloc_budget: self.alloc_budget,
+        };
+
+        let is_known = known(&mut value, tag)?;
+        if !is_known {
+            value.charge_allocation(1, value.remaining() + size_of::<(u32, Vec<u8>)>())?;
+            unknown.push(tag, value.rest.to_vec());
+        } else if value.remaining() > 0 {
+            return Err(DecodeError::TrailingBytes(value.remaining()));
+        }
+
+        // The value has its own reader, but shares the frame's allocation budget.
+        self.alloc_budget = value.alloc_budget;
         Ok(())
     }
 }

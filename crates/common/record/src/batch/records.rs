@@ -126,6 +126,8 @@ impl<'a> RecordIter<'a> {
 impl<'a> Iterator for RecordIter<'a> {
     type Item = Result<RecordView<'a>, BatchError>;
 
+    /// Returns the next record. The iteration ends after a malformed record, and after an error for bytes that follow
+    /// the last record.
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.index >= self.header.record_count {
@@ -359,6 +361,7 @@ impl DecompressionWindow<'_, '_> {
         const WINDOW_BYTES: usize = 16 * 1024;
 
         while self.end - self.start < len {
+            // Move the unread bytes to the front, and grow the window only if they fill it.
             self.window.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;

@@ -24,6 +24,7 @@ impl<'a> BlockSplitter<'a> {
         Self { size, pending }
     }
 
+    /// Passes each block that `input` completes to `emit`, and buffers the rest.
     pub(super) fn write(&mut self, mut input: &[u8], mut emit: impl FnMut(&[u8])) {
         while !input.is_empty() {
             // If the input contains a whole block and nothing is buffered, pass the block to `emit` without copying it.

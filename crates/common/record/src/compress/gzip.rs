@@ -36,6 +36,8 @@ impl GzipContexts {
         }
     }
 
+    /// Writes the gzip header to `out`, and returns a writer for the rest. The compressor is reused if its level is the
+    /// same.
     pub(super) fn writer(&mut self, level: i32, out: &mut Vec<u8>) -> Writer<'_> {
         out.extend_from_slice(&GZIP_HEADER);
 
@@ -110,16 +112,7 @@ impl Reader<'_> {
                 self.start_member()?;
             }
 
-            let read_before = self.decompressor.total_in();
-            let written_before = self.decompressor.total_out();
-            let status = self
-                .decompressor
-                .decompress(self.rest, out, FlushDecompress::None)
-                .map_err(|_| CORRUPT_GZIP_ERROR)?;
-            let read = (self.decompressor.total_in() - read_before) as usize;
-            let written = (self.decompressor.total_out() - written_before) as usize;
-            self.rest = &self.rest[read..];
-            self.checksum.add(&out[..written]);
+            let (status, read, written) = self.inflate(out)?;
 
             if status == Status::StreamEnd {
                 self.finish_member()?;
@@ -132,6 +125,23 @@ impl Reader<'_> {
                 return Ok(written);
             }
         }
+    }
+
+    /// Decompresses once into `out`, and adds the output to the member's checksum. Returns the status, and the numbers
+    /// of bytes that were read and written.
+    fn inflate(&mut self, out: &mut [u8]) -> Result<(Status, usize, usize), CompressError> {
+        let read_before = self.decompressor.total_in();
+        let written_before = self.decompressor.total_out();
+        let status = self
+            .decompressor
+            .decompress(self.rest, out, FlushDecompress::None)
+            .map_err(|_| CORRUPT_GZIP_ERROR)?;
+        let read = (self.decompressor.total_in() - read_before) as usize;
+        let written = (self.decompressor.total_out() - written_before) as usize;
+
+        self.rest = &self.rest[read..];
+        self.checksum.add(&out[..written]);
+        Ok((status, read, written))
     }
 
     fn start_member(&mut self) -> Result<(), CompressError> {
@@ -203,6 +213,7 @@ impl Writer<'_> {
         out.extend_from_slice(&self.checksum.trailer());
     }
 
+    /// Compresses all of `input`, and grows `out` as needed. With `Finish`, also ends the stream.
     fn deflate_into(&mut self, mut input: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
         loop {
             out.reserve(CHUNK_BYTES.min(input.len() / 2 + 64));
@@ -214,6 +225,7 @@ impl Writer<'_> {
                 .expect("deflate should accept any input");
             input = &input[(self.compressor.total_in() - before) as usize..];
 
+            // A full output may mean that the compressor has more to write.
             let is_output_full = out.len() == out.capacity();
             let is_done = match flush {
                 FlushCompress::Finish => status == Status::StreamEnd,

@@ -114,6 +114,8 @@ impl<'a> Reader<'a> {
         })
     }
 
+    /// Copies decompressed bytes to `out` and returns their number, which is 0 at the end of the frame. The current
+    /// block is either `stored` without compression, or decompressed in `block[start..end]`.
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         loop {
             if !self.stored.is_empty() {
@@ -227,6 +229,7 @@ struct FrameHeader<'a> {
     rest: &'a [u8],
 }
 
+/// Parses the magic number and the frame descriptor. Returns `None` if they are invalid or unsupported.
 fn parse_frame_header(input: &[u8]) -> Option<FrameHeader<'_>> {
     let descriptor = input.strip_prefix(&MAGIC)?;
     let (&[flags, block], _) = descriptor.split_first_chunk::<2>()?;

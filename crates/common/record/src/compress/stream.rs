@@ -98,6 +98,7 @@ impl CompressionScratch {
     }
 }
 
+/// Appends everything from `source` to `out`. Fails once that exceeds `bytes_max`.
 fn read_to_end(
     mut source: Reader<'_>,
     bytes_max: usize,
@@ -107,11 +108,8 @@ fn read_to_end(
     let mut chunk_bytes = CHUNK_BYTES;
 
     loop {
-        let end = out.len();
-        out.resize(end + chunk_bytes, 0);
-        let result = source.read(&mut out[end..]);
-        out.truncate(end + result.unwrap_or(0));
-        if result? == 0 {
+        let read_bytes = read_chunk(&mut source, chunk_bytes, out)?;
+        if read_bytes == 0 {
             return Ok(());
         }
 
@@ -123,6 +121,19 @@ fn read_to_end(
         // The chunk size grows with the output, so small batches stay cheap and large ones need few iterations.
         chunk_bytes = total_bytes.clamp(CHUNK_BYTES, 16 * CHUNK_BYTES);
     }
+}
+
+/// Appends up to `chunk_bytes` bytes from `source` to `out`, and returns their number. An error appends nothing.
+fn read_chunk(
+    source: &mut Reader<'_>,
+    chunk_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Result<usize, CompressError> {
+    let end = out.len();
+    out.resize(end + chunk_bytes, 0);
+    let result = source.read(&mut out[end..]);
+    out.truncate(end + result.unwrap_or(0));
+    result
 }
 
 /// Contexts for all codecs, created on first use.

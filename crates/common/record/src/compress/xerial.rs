@@ -92,6 +92,7 @@ impl<'a> Reader<'a> {
         Ok(reader)
     }
 
+    /// Copies decompressed bytes to `out` and returns their number, which is 0 at the end of the input.
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         while self.block_start == self.block_end {
             if self.rest.is_empty() {

@@ -66,6 +66,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Decompresses into `out` and returns the number of bytes written, which is 0 only after the last frame.
     pub(super) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         loop {
             let is_input_exhausted = self.input.pos == self.input.src.len();

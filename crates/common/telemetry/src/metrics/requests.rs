@@ -288,6 +288,7 @@ impl RequestMetrics {
         series
     }
 
+    /// Returns a histogram for each API and phase that has a measurement, summed over all shards.
     fn phase_series(&self, api_names: ApiNames<'_>) -> Vec<Series> {
         let mut series = Vec::new();
 

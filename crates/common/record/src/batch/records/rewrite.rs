@@ -69,28 +69,22 @@ impl BatchView<'_> {
             return Ok(FilterResult::Empty);
         }
 
-        let retains_tombstone = observed
-            .tombstone_indexes
-            .iter()
-            .any(|&index| retained.get(index) == Some(&true));
-        let needs_horizon = retains_tombstone || delete_horizon.applies_without_tombstones;
-        let adds_horizon = needs_horizon && !self.header.has_delete_horizon();
-        if retained_count == retained.len() && !adds_horizon {
+        let existing_horizon = self.existing_delete_horizon();
+        let needs_horizon =
+            delete_horizon.applies_without_tombstones || observed.retains_tombstone(&retained);
+        // An existing horizon is kept, or every compaction would postpone the removal of the tombstones.
+        let new_horizon = match existing_horizon {
+            None if needs_horizon => Some(delete_horizon.timestamp),
+            unchanged => unchanged,
+        };
+
+        let retains_all = retained_count == retained.len();
+        if retains_all && new_horizon == existing_horizon {
             out.extend_from_slice(self.bytes());
             return Ok(FilterResult::Unchanged);
         }
 
-        // An existing horizon is stored in the base timestamp (KIP-534). It is kept, or every compaction would
-        // postpone the removal of the tombstones.
-        let delete_horizon = if self.header.has_delete_horizon() {
-            Some(self.header.base_timestamp)
-        } else if adds_horizon {
-            Some(delete_horizon.timestamp)
-        } else {
-            None
-        };
-        let mut rewriter = BatchRewriter::new(self.header, delete_horizon);
-
+        let mut rewriter = BatchRewriter::new(self.header, new_horizon);
         match observed.positions {
             Some(positions) => self.copy_by_position(&positions, &retained, &mut rewriter),
             None => self.copy_by_scan(scratch, record_bytes_max, &retained, &mut rewriter)?,
@@ -99,6 +93,13 @@ impl BatchView<'_> {
         let record_count = i32::try_from(retained_count).unwrap_or(i32::MAX);
         rewriter.finish(record_count, scratch, out);
         Ok(FilterResult::Rewritten(record_count))
+    }
+
+    /// Returns the batch's delete horizon, which is stored in the base timestamp (KIP-534).
+    fn existing_delete_horizon(&self) -> Option<Timestamp> {
+        self.header
+            .has_delete_horizon()
+            .then_some(self.header.base_timestamp)
     }
 
     /// Passes every record to `filter`.
@@ -209,6 +210,15 @@ struct ObservedRecords {
     tombstone_indexes: Vec<usize>,
     /// The byte position of each record in the payload, or `None` if the batch is compressed.
     positions: Option<Vec<usize>>,
+}
+
+impl ObservedRecords {
+    /// Returns whether a tombstone is among the `retained` records.
+    fn retains_tombstone(&self, retained: &[bool]) -> bool {
+        self.tombstone_indexes
+            .iter()
+            .any(|&index| retained.get(index) == Some(&true))
+    }
 }
 
 struct BatchRewriter {
