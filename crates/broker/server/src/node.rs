@@ -30,7 +30,7 @@ use crate::node::metrics_http::MonitoredNode;
 use apis::Broker;
 use apis::request::liveness;
 use apis::request::schemas::RecordSchemas;
-use build::{UnstartedNode, build_node};
+use build::{BoundListeners, build_node};
 use config::{NodeConfig, keys};
 use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ConnectionQuotas, ShutdownTrigger};
@@ -149,17 +149,45 @@ impl Node {
             Arc::clone(&monitored_node),
         )?;
 
-        let UnstartedNode {
-            broker,
-            addresses,
-            sockets,
-            connection_quotas,
-            registration,
-            is_cluster,
-        } = build_node(config, &environment, &progress)?;
-        monitored_node.broker.get_or_init(|| Arc::clone(&broker));
+        let unstarted = build_node(config, &environment, &progress)?;
+        let is_cluster = unstarted.is_cluster;
+        monitored_node
+            .broker
+            .get_or_init(|| Arc::clone(&unstarted.broker));
 
-        let mut node = Node {
+        let mut node = Node::without_threads(
+            unstarted.broker,
+            unstarted.addresses,
+            unstarted.connection_quotas,
+            monitored_node,
+            metrics_server,
+        );
+        node.start_threads(unstarted.sockets, unstarted.registration, is_cluster)?;
+
+        // Return unused memory to the operating system, because startup allocates a lot that is not needed afterward.
+        (environment.release_memory)(true);
+
+        // The quorum's only voter was registered and unfenced while it was built.
+        if !is_cluster {
+            node.broker.context.ready.store(true, Ordering::Release);
+        }
+
+        let context = &node.broker.context;
+        let elapsed = context.clock.monotonic().since(started);
+        let startup_us = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
+        context.metrics.startup_us.set(startup_us);
+
+        Ok(node)
+    }
+
+    fn without_threads(
+        broker: Arc<Broker>,
+        addresses: BoundListeners,
+        connection_quotas: Arc<ConnectionQuotas>,
+        monitored_node: Arc<MonitoredNode>,
+        metrics_server: Option<http_server::RunningService>,
+    ) -> Node {
+        Node {
             broker,
             bound_addrs: addresses
                 .into_iter()
@@ -182,23 +210,7 @@ impl Node {
             tiering_threads: Vec::new(),
             on_demand_event_loops: Vec::new(),
             stop_signal: Arc::default(),
-        };
-        node.start_threads(sockets, registration, is_cluster)?;
-
-        // Return unused memory to the operating system, because startup allocates a lot that is not needed afterward.
-        (environment.release_memory)(true);
-
-        // The quorum's only voter was registered and unfenced while it was built.
-        if !is_cluster {
-            node.broker.context.ready.store(true, Ordering::Release);
         }
-
-        let context = &node.broker.context;
-        let elapsed = context.clock.monotonic().since(started);
-        let startup_us = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
-        context.metrics.startup_us.set(startup_us);
-
-        Ok(node)
     }
 
     /// Starts the node's threads, and prepares those that start on demand.
@@ -593,7 +605,7 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
     }
 
     let manager = &broker.replica_manager;
-    let mut first_error = None;
+    let mut result = Ok(());
     let mut closed_dirs = Vec::new();
     for (dir_index, handle) in manager.log_dirs.iter().enumerate() {
         // Leave a failed directory untouched: the next startup needs its contents.
@@ -605,7 +617,7 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
             Ok(()) => closed_dirs.push((dir_index, handle)),
             Err(error) => {
                 tracing::error!(dir = %handle.dir.path().display(), %error, "failed to close the logs; the next start will recover them");
-                first_error.get_or_insert(error);
+                result = result.and(Err(error));
             }
         }
     }
@@ -620,10 +632,8 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
         }
     }
 
-    match first_error {
-        Some(error) => Err(error.into()),
-        None => Ok(()),
-    }
+    // The first error is returned only now, so that one failed directory does not cost the others a recovery.
+    Ok(result?)
 }
 
 /// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file.

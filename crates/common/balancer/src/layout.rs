@@ -108,30 +108,7 @@ impl Layout {
     /// of the eligible brokers.
     pub(crate) fn new(cluster: &ClusterLoad, drained: Option<i32>) -> Self {
         let mut brokers = empty_brokers(cluster, drained);
-        let index_by_id: BTreeMap<i32, usize> =
-            brokers.iter().map(|broker| broker.id).zip(0..).collect();
-
-        let mut partitions = Vec::new();
-        for (index, assignment) in cluster.assignments.iter().enumerate() {
-            let replicas: Vec<usize> = assignment
-                .replicas
-                .iter()
-                .map(|id| index_by_id[id])
-                .collect();
-            let size_bytes = i128::from(assignment.size_bytes);
-            for broker in &replicas {
-                brokers[*broker].bytes += size_bytes;
-                brokers[*broker].replicas += 1;
-            }
-
-            partitions.push(PartitionState {
-                locations: replica_locations(cluster, assignment, &replicas),
-                replicas,
-                size_bytes,
-                is_pinned: cluster.pinned.contains(&index),
-                reason: None,
-            });
-        }
+        let partitions = place_partitions(cluster, &mut brokers);
 
         let eligible: Vec<usize> = (0..brokers.len())
             .filter(|broker| brokers[*broker].is_eligible)
@@ -196,6 +173,7 @@ impl Layout {
                 unknown += 1;
                 continue;
             }
+            // A replica forms one pair with each earlier replica in its rack, which then holds one more than those.
             let earlier = racks
                 .clone()
                 .take(position)
@@ -248,7 +226,8 @@ impl Layout {
         Some(self.rack_conflicts(after) - self.rack_conflicts(before))
     }
 
-    /// Returns the effect of moving a replica of partition `index`, or `None` if the move is impossible.
+    /// Returns the effect of moving a replica of partition `index`, or `None` if the move is impossible. The cost has
+    /// one element for each goal, in order of priority, and a negative element is an improvement.
     pub(crate) fn move_cost(&self, index: usize, from: usize, to: usize) -> Option<MoveCost> {
         let racks = self.rack_cost(index, from, to)?;
         let source = &self.brokers[from];
@@ -263,7 +242,8 @@ impl Layout {
             -self.excess_bytes(index, from).min(size)
         };
 
-        // The sum of the squared counts falls exactly if the source has at least two replicas more than the target.
+        // Moving one replica changes the sum of the squared counts by twice `target + 1 - source`. That is an
+        // improvement exactly if the source has at least two replicas more than the target.
         let topic = target.topic_replicas + 1 - source.topic_replicas;
         let bytes = self.byte_cost(from, to, size);
         let count = target.replicas + 1 - source.replicas;
@@ -354,6 +334,35 @@ impl Layout {
     }
 }
 
+/// Returns the state of each partition of `cluster`, and adds its replicas to the totals of `brokers`.
+fn place_partitions(cluster: &ClusterLoad, brokers: &mut [BrokerState]) -> Vec<PartitionState> {
+    let index_by_id: BTreeMap<i32, usize> =
+        brokers.iter().map(|broker| broker.id).zip(0..).collect();
+
+    let mut partitions = Vec::new();
+    for (index, assignment) in cluster.assignments.iter().enumerate() {
+        let replicas: Vec<usize> = assignment
+            .replicas
+            .iter()
+            .map(|id| index_by_id[id])
+            .collect();
+        let size_bytes = i128::from(assignment.size_bytes);
+        for broker in &replicas {
+            brokers[*broker].bytes += size_bytes;
+            brokers[*broker].replicas += 1;
+        }
+
+        partitions.push(PartitionState {
+            locations: replica_locations(cluster, assignment, &replicas),
+            replicas,
+            size_bytes,
+            is_pinned: cluster.pinned.contains(&index),
+            reason: None,
+        });
+    }
+    partitions
+}
+
 /// Returns the brokers that `cluster` lists or that have a replica, sorted by ID. Their replicas are not counted yet.
 fn empty_brokers(cluster: &ClusterLoad, drained: Option<i32>) -> Vec<BrokerState> {
     let mut ids: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
@@ -379,6 +388,7 @@ fn empty_brokers(cluster: &ClusterLoad, drained: Option<i32>) -> Vec<BrokerState
             state.is_eligible = broker.is_eligible && drained != Some(id);
             state.space = BrokerSpace::new(broker, limits);
             if let Some(rack) = &broker.rack {
+                // A rack is identified by the index of its first broker.
                 state.rack = Some(*first_in_rack.entry(rack).or_insert(index));
             }
         }

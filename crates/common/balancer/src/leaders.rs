@@ -32,14 +32,7 @@ pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
 
 /// Repeatedly relieves the broker that leads the most partitions of a topic. Returns whether any leader changed.
 fn balance_topic(layout: &mut Layout, topic: &[usize], totals: &mut [usize]) -> bool {
-    let mut led = LedPartitions::new();
-    for index in topic {
-        if let Some(leader) = layout.partitions[*index].replicas.first()
-            && layout.brokers[*leader].is_eligible
-        {
-            led.entry(*leader).or_default().insert(*index);
-        }
-    }
+    let mut led = group_by_leader(layout, topic);
 
     // The brokers that may still be relieved.
     let mut sources: BTreeSet<usize> = led.keys().copied().collect();
@@ -58,15 +51,36 @@ fn balance_topic(layout: &mut Layout, topic: &[usize], totals: &mut [usize]) -> 
             continue;
         };
 
-        for (index, new_leader) in chain {
-            let old_leader =
-                make_preferred_leader(&mut layout.partitions[index].replicas, new_leader);
-            led.entry(old_leader).or_default().remove(&index);
-            led.entry(new_leader).or_default().insert(index);
-            totals[old_leader] -= 1;
-            totals[new_leader] += 1;
-        }
+        apply_chain(layout, &mut led, totals, chain);
         has_changed = true;
+    }
+}
+
+fn group_by_leader(layout: &Layout, topic: &[usize]) -> LedPartitions {
+    let mut led = LedPartitions::new();
+    for index in topic {
+        if let Some(leader) = layout.partitions[*index].replicas.first()
+            && layout.brokers[*leader].is_eligible
+        {
+            led.entry(*leader).or_default().insert(*index);
+        }
+    }
+    led
+}
+
+/// Gives each partition of `chain` its new leader, and updates `led` and `totals` accordingly.
+fn apply_chain(
+    layout: &mut Layout,
+    led: &mut LedPartitions,
+    totals: &mut [usize],
+    chain: Vec<(usize, usize)>,
+) {
+    for (index, new_leader) in chain {
+        let old_leader = make_preferred_leader(&mut layout.partitions[index].replicas, new_leader);
+        led.entry(old_leader).or_default().remove(&index);
+        led.entry(new_leader).or_default().insert(index);
+        totals[old_leader] -= 1;
+        totals[new_leader] += 1;
     }
 }
 
@@ -95,6 +109,7 @@ fn find_chain(
     let mut reached: BTreeMap<usize, usize> = BTreeMap::new();
     let mut frontier = vec![from];
 
+    // A breadth-first search: each round extends the chains by one partition, until no new broker is reached.
     loop {
         frontier = reach_followers(layout, led, from, &frontier, &mut reached);
         let to = frontier
@@ -102,6 +117,7 @@ fn find_chain(
             .copied()
             .min_by_key(|broker| leader_counts(led, totals, *broker))?;
 
+        // The count in the topic decides, and the total count breaks ties.
         let (in_topic, in_total) = leader_counts(led, totals, to);
         if (in_topic + 1, in_total + 1) < leader_counts(led, totals, from) {
             return Some(trace_chain(layout, &reached, to));

@@ -23,6 +23,33 @@ pub use model::{
 };
 pub use schedule::Schedule;
 
+/// The reason why no eligible broker can take a replica from a broker that is being drained.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DrainError {
+    /// Every eligible broker already has a replica of the partition.
+    #[error(
+        "{topic}-{partition} has a replica on every other broker that is available: add a broker, or reduce the \
+         topic's replication factor"
+    )]
+    NoOtherBroker {
+        /// The name of the topic.
+        topic: String,
+        /// The index of the partition.
+        partition: i32,
+    },
+    /// No eligible broker has enough disk space for the partition.
+    #[error(
+        "{topic}-{partition} would fill the disks of any other broker to more than {DISK_CEILING_PERCENT}%: add a \
+         broker, or free disk space"
+    )]
+    NoDiskSpace {
+        /// The name of the topic.
+        topic: String,
+        /// The index of the partition.
+        partition: i32,
+    },
+}
+
 /// Plans the reassignments that balance the eligible brokers. The most important reassignments come first.
 #[must_use]
 pub fn plan_balance(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
@@ -41,7 +68,10 @@ pub fn plan_balance(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
 ///
 /// # Errors
 /// Fails if no eligible broker can take one of the replicas.
-pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassignment>, String> {
+pub fn plan_drain(
+    cluster: &ClusterLoad,
+    node: i32,
+) -> Result<Vec<PlannedReassignment>, DrainError> {
     let mut layout = Layout::new(cluster, Some(node));
     let Some(from) = layout.brokers.iter().position(|broker| broker.id == node) else {
         return Ok(Vec::new());
@@ -56,7 +86,7 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
             }
 
             let Some(to) = best_target(&layout, index, from) else {
-                return Err(describe_drain_failure(&layout, cluster, index));
+                return Err(drain_error(&layout, cluster, index));
             };
             layout.move_replica(index, from, to, Reason::Drain);
             replace_missing_brokers(&mut layout, cluster, index, Reason::Drain);
@@ -67,10 +97,10 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
 }
 
 /// Explains why no eligible broker can take a replica of partition `index`.
-fn describe_drain_failure(layout: &Layout, cluster: &ClusterLoad, index: usize) -> String {
-    let ReplicaAssignment {
-        topic, partition, ..
-    } = &cluster.assignments[index];
+fn drain_error(layout: &Layout, cluster: &ClusterLoad, index: usize) -> DrainError {
+    let topic = cluster.assignments[index].topic.clone();
+    let partition = cluster.assignments[index].partition;
+
     let replicas = &layout.partitions[index].replicas;
     let is_on_every_broker = layout
         .eligible
@@ -78,15 +108,9 @@ fn describe_drain_failure(layout: &Layout, cluster: &ClusterLoad, index: usize) 
         .all(|broker| replicas.contains(broker));
 
     if is_on_every_broker {
-        format!(
-            "{topic}-{partition} has a replica on every other broker that is available: add a \
-             broker, or reduce the topic's replication factor"
-        )
+        DrainError::NoOtherBroker { topic, partition }
     } else {
-        format!(
-            "{topic}-{partition} would fill the disks of any other broker to more than \
-             {DISK_CEILING_PERCENT}%: add a broker, or free disk space"
-        )
+        DrainError::NoDiskSpace { topic, partition }
     }
 }
 

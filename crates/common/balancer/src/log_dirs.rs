@@ -36,15 +36,7 @@ pub fn plan_log_dir_move(
     dirs: &[OnlineLogDir],
     replicas: &[MovableReplica],
 ) -> Option<PlannedLogDirMove> {
-    let mut targets = Vec::new();
-    for (index, dir) in dirs.iter().enumerate() {
-        if !dir.is_cordoned
-            && let Some(disk) = dir.disk
-        {
-            targets.push((disk.bytes_below(MAX_TARGET_PERCENT), index));
-        }
-    }
-    let (room_bytes, target_dir) = targets.into_iter().max()?;
+    let (room_bytes, target_dir) = roomiest_dir(dirs)?;
 
     let mut candidates = Vec::new();
     for (index, replica) in replicas.iter().enumerate() {
@@ -60,11 +52,25 @@ pub fn plan_log_dir_move(
         }
     }
 
+    // The least remaining excess wins, and then the smallest replica.
     let (_, _, replica) = candidates.into_iter().min()?;
     Some(PlannedLogDirMove {
         replica,
         target_dir,
     })
+}
+
+/// Returns the most bytes that a directory which is not cordoned can take, and the index of that directory.
+fn roomiest_dir(dirs: &[OnlineLogDir]) -> Option<(i128, usize)> {
+    let mut targets = Vec::new();
+    for (index, dir) in dirs.iter().enumerate() {
+        if !dir.is_cordoned
+            && let Some(disk) = dir.disk
+        {
+            targets.push((disk.bytes_below(MAX_TARGET_PERCENT), index));
+        }
+    }
+    targets.into_iter().max()
 }
 
 #[cfg(test)]

@@ -58,9 +58,24 @@ impl Schedule {
             return self.reorders.drain(..count).collect();
         }
 
+        let (batch, bytes_by_broker) = self.take_fitting_copies(max_copies);
+        for (id, bytes) in bytes_by_broker {
+            if let Some((_, space)) = self.brokers.get_mut(&id) {
+                space.add(Location::ChosenByBroker, bytes);
+            }
+        }
+        batch
+    }
+
+    /// Removes the first `max_copies` copies that fit together. Also returns the bytes that they add to each broker.
+    fn take_fitting_copies(
+        &mut self,
+        max_copies: usize,
+    ) -> (Vec<PlannedReassignment>, BTreeMap<i32, i128>) {
         let mut batch = Vec::new();
         let mut deferred = Vec::new();
         let mut batch_bytes: BTreeMap<i32, i128> = BTreeMap::new();
+
         while batch.len() < max_copies {
             let Some(planned) = self.copies.pop_front() else {
                 break;
@@ -83,16 +98,11 @@ impl Schedule {
             batch.push(planned);
         }
 
-        for (id, bytes) in batch_bytes {
-            if let Some((_, space)) = self.brokers.get_mut(&id) {
-                space.add(Location::ChosenByBroker, bytes);
-            }
-        }
         // A deferred copy keeps its priority. It may fit once completed reassignments have freed space.
         for planned in deferred.into_iter().rev() {
             self.copies.push_front(planned);
         }
-        batch
+        (batch, batch_bytes)
     }
 
     /// Releases the disk space of the replicas that a completed reassignment has removed.

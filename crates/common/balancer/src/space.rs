@@ -171,17 +171,24 @@ impl BrokerSpace {
             return;
         };
 
-        // The emptiest of any `count` disks has at least its share of their free space, wherever the added bytes went.
-        let mut free_bytes = -self.added_bytes;
-        let mut below_ceiling = i128::MIN;
-        for (count, dir) in (1..).zip(&candidates) {
-            free_bytes += dir.free.below_ceiling;
-            below_ceiling = below_ceiling.max(free_bytes.div_euclid(count));
-        }
+        let below_ceiling = guaranteed_free_bytes(&candidates, self.added_bytes);
 
         // The other thresholds are farthest below the ceiling on the largest disk.
         self.for_new_replica = largest
             .free
             .plus(below_ceiling - largest.free.below_ceiling);
     }
+}
+
+/// Returns a lower bound for the space below the ceiling on the emptiest of `dirs`, after `added_bytes` have gone to
+/// unknown ones among them. `dirs` must be sorted by that space, in descending order.
+fn guaranteed_free_bytes(dirs: &[&LogDirSpace], added_bytes: i128) -> i128 {
+    // The emptiest of any `count` disks has at least its share of their free space, wherever the added bytes went.
+    let mut free_bytes = -added_bytes;
+    let mut bound = i128::MIN;
+    for (count, dir) in (1..).zip(dirs) {
+        free_bytes += dir.free.below_ceiling;
+        bound = bound.max(free_bytes.div_euclid(count));
+    }
+    bound
 }

@@ -329,10 +329,10 @@ fn drain_fails_if_no_broker_can_take_a_replica() {
     let mut cluster = cluster_with_racks("aaa");
     add_topic(&mut cluster, "t", 10 * GIB, &[vec![1, 2]]);
     set_disk(&mut cluster, 3, 90);
-    let error = plan_drain(&cluster, 1).unwrap_err();
+    let error = plan_drain(&cluster, 1).unwrap_err().to_string();
     assert!(error.starts_with("t-0 would fill the disks"), "{error}");
     cluster.brokers.get_mut(&3).unwrap().is_eligible = false;
-    let error = plan_drain(&cluster, 1).unwrap_err();
+    let error = plan_drain(&cluster, 1).unwrap_err().to_string();
     assert!(
         error.starts_with("t-0 has a replica on every other broker"),
         "{error}"

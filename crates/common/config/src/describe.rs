@@ -130,6 +130,7 @@ pub fn describe_topic(
         .collect()
 }
 
+/// Describes one config of a topic: its effective value, and the values that it has at each level.
 fn topic_entry(
     row: &'static ConfigDef,
     overrides: &BTreeMap<String, String>,
@@ -139,20 +140,7 @@ fn topic_entry(
     if let Some(value) = overrides.get(row.name) {
         synonyms.push(Synonym::new(row.name, value, ConfigSource::Topic));
     }
-
-    // A topic config can fall back to several broker configs, but Kafka's response includes the default value of only
-    // the first one. The default of a later one, such as `log.retention.hours`, can still be the effective value. Keep
-    // that default without adding it to the response.
-    let mut unlisted_default = None;
-    for (index, name) in node_synonyms(row.name).iter().enumerate() {
-        for synonym in node.synonyms(name) {
-            if index == 0 || synonym.source != ConfigSource::Default {
-                synonyms.push(synonym);
-            } else if unlisted_default.is_none() {
-                unlisted_default = synonym.topic_config_value();
-            }
-        }
-    }
+    synonyms.extend(listed_node_synonyms(row, node));
 
     // Kafka lists explicitly set values before defaults, whichever name they are set under.
     synonyms.sort_by_key(|synonym| synonym.source == ConfigSource::Default);
@@ -160,7 +148,7 @@ fn topic_entry(
     let (mut value, source) = match synonyms.first() {
         Some(first) => (first.topic_config_value(), first.source),
         None => {
-            let default = unlisted_default.or_else(|| row.default.map(str::to_owned));
+            let default = unlisted_default(row, node).or_else(|| row.default.map(str::to_owned));
             (default, ConfigSource::Default)
         }
     };
@@ -172,6 +160,28 @@ fn topic_entry(
         read_only: false,
         ..build_config_entry(row, value, source, synonyms)
     }
+}
+
+/// Returns the values of the broker configs that a topic config falls back to. As in Kafka's response, only the first
+/// of those configs contributes its default value.
+fn listed_node_synonyms(row: &ConfigDef, node: ConfigOverrides<'_>) -> Vec<Synonym> {
+    let mut listed = Vec::new();
+    for (index, name) in node_synonyms(row.name).iter().enumerate() {
+        let mut synonyms = node.synonyms(name);
+        synonyms.retain(|synonym| index == 0 || synonym.source != ConfigSource::Default);
+        listed.extend(synonyms);
+    }
+    listed
+}
+
+/// Returns the first default that [`listed_node_synonyms`] omits, such as that of `log.retention.hours`. It can still
+/// be the effective value.
+fn unlisted_default(row: &ConfigDef, node: ConfigOverrides<'_>) -> Option<String> {
+    let later_names = node_synonyms(row.name).iter().skip(1);
+    later_names
+        .flat_map(|name| node.synonyms(name))
+        .filter(|synonym| synonym.source == ConfigSource::Default)
+        .find_map(|synonym| synonym.topic_config_value())
 }
 
 /// Describes all configs of a broker.

@@ -105,7 +105,8 @@ fn validate_listener_config(
         .find_map(|listener| strip_listener_name(rest, listener))
         .ok_or_else(|| format!("{key} does not match any configured listener"))?;
 
-    // A mechanism name, which contains no dot, may follow the listener name.
+    // The key has the form `<prefix><listener>.[<mechanism>.]<name>`, and a mechanism contains no dot. The first word
+    // is a mechanism unless it already starts a config's name. A mechanism never precedes a TLS config.
     let name = match config.split_once('.') {
         Some((_, name)) if !supports_listener_prefix(config) && !name.starts_with("ssl.") => name,
         _ => config,

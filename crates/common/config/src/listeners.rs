@@ -154,21 +154,32 @@ pub(crate) fn parse_listeners(
     check_advertised_listeners(&listeners, &advertised, &controllers, errors);
 
     if roles.broker {
-        let advertises_only_controllers = advertised
-            .iter()
-            .all(|(name, _)| controllers.contains(name));
-        if !advertised.is_empty() && advertises_only_controllers {
-            errors.push("advertised.listeners contains no client listener".into());
-        }
-
-        if listeners.iter().all(|listener| listener.is_controller) {
-            errors.push("listeners contains no client listener".into());
-        } else {
-            check_inter_broker_listener(values, &listeners, &advertised, errors);
-        }
+        check_client_listeners(values, &listeners, &advertised, &controllers, errors);
     }
 
     listeners
+}
+
+/// Checks that a broker binds and advertises a client listener, and that its inter-broker listener is one.
+fn check_client_listeners(
+    values: &RawConfigValues<'_>,
+    listeners: &[Listener],
+    advertised: &[(String, Endpoint)],
+    controllers: &[String],
+    errors: &mut Vec<String>,
+) {
+    let advertises_only_controllers = advertised
+        .iter()
+        .all(|(name, _)| controllers.contains(name));
+    if !advertised.is_empty() && advertises_only_controllers {
+        errors.push("advertised.listeners contains no client listener".into());
+    }
+
+    if listeners.iter().all(|listener| listener.is_controller) {
+        errors.push("listeners contains no client listener".into());
+    } else {
+        check_inter_broker_listener(values, listeners, advertised, errors);
+    }
 }
 
 /// Checks that the node has the role that each of its listeners needs.

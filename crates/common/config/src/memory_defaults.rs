@@ -84,6 +84,8 @@ impl LoweredDefaults<'_> {
         self.lower("remote.log.manager.copier.thread.pool.size", uploads);
     }
 
+    /// Lowers the request memory to an eighth of `memory_bytes`, and the maximum request size to match. Does nothing if
+    /// the request memory is configured.
     fn fit_requests(&mut self, memory_bytes: u64) {
         const QUEUE_MAX: &str = "queued.max.request.bytes";
         const REQUEST_MAX: &str = "socket.request.max.bytes";
@@ -101,7 +103,8 @@ impl LoweredDefaults<'_> {
         };
 
         let queue_bytes = (memory_bytes / 8).max(min_bytes);
-        self.lower_from(QUEUE_MAX, request_bytes.saturating_mul(2), queue_bytes);
+        let default_queue_bytes = request_bytes.saturating_mul(2);
+        self.lower_from(QUEUE_MAX, default_queue_bytes, queue_bytes);
         self.lower(REQUEST_MAX, queue_bytes);
     }
 

@@ -196,18 +196,10 @@ impl MirrorConfig {
             replication_factor: values
                 .optional_number("replication.factor", i16::MAX.into())?
                 .map(|factor| factor as i16),
-            is_failback: match values.text("failback") {
-                "false" => false,
-                "true" | "discard-cutover" => true,
-                _ => return Err("failback must be true, false or discard-cutover".into()),
-            },
+            is_failback: values.is_failback()?,
             discards_cutover: values.text("failback") == "discard-cutover",
             max_truncated_records: values.number("truncation.max.records", 0..=i64::MAX)?,
-            sets_records_aside: match values.text(SET_ASIDE_SETTING) {
-                "true" => true,
-                "false" => false,
-                _ => return Err(format!("{SET_ASIDE_SETTING} must be true or false").into()),
-            },
+            sets_records_aside: values.sets_records_aside()?,
             standby_retention: values.standby_retention()?,
             throttled_rate: values
                 .optional_number("mirror.replication.throttled.rate", i64::MAX)?
@@ -273,6 +265,7 @@ fn is_security_setting(name: &str) -> bool {
     is_secret_mirror_setting(name) || OTHER_SECURITY_SETTINGS.contains(&name)
 }
 
+/// Checks that a setting is known, and that exactly the secrets use placeholders.
 fn check_setting(name: &str, value: &str) -> Result<(), ConfigError> {
     let invalid = |reason: &str| Err(format!("{} {reason}", name.escape_debug()).into());
 
@@ -355,6 +348,22 @@ impl SettingValues<'_> {
     fn duration(&self, name: &str, range_ms: RangeInclusive<i64>) -> Result<Duration, ConfigError> {
         let ms = self.number(name, range_ms)?;
         Ok(Duration::from_millis(ms.unsigned_abs()))
+    }
+
+    fn is_failback(&self) -> Result<bool, ConfigError> {
+        match self.text("failback") {
+            "false" => Ok(false),
+            "true" | "discard-cutover" => Ok(true),
+            _ => Err("failback must be true, false or discard-cutover".into()),
+        }
+    }
+
+    fn sets_records_aside(&self) -> Result<bool, ConfigError> {
+        match self.text(SET_ASIDE_SETTING) {
+            "true" => Ok(true),
+            "false" => Ok(false),
+            _ => Err(format!("{SET_ASIDE_SETTING} must be true or false").into()),
+        }
     }
 
     /// Rejects a TLS or SASL setting that the security protocol does not use.

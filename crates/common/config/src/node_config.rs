@@ -422,6 +422,7 @@ fn check_property(
     warnings.extend(row.no_effect_warning(key, value).map(ConfigWarning));
 }
 
+/// Builds the typed configuration. Returns all errors that it finds, not only the first.
 fn parse_node_config(
     values: &RawConfigValues<'_>,
     properties: &Properties,

@@ -51,15 +51,7 @@ impl Properties {
                 continue;
             }
 
-            // An odd number of backslashes at the end continues the line.
-            while logical
-                .bytes()
-                .rev()
-                .take_while(|byte| *byte == b'\\')
-                .count()
-                % 2
-                == 1
-            {
+            while is_continued(&logical) {
                 logical.pop();
                 let Some(next) = lines.next() else { break };
                 logical.push_str(next.trim_start());
@@ -167,6 +159,13 @@ fn split_key_value(line: &str) -> (String, String) {
     (unescape(&line[..end]), unescape(rest))
 }
 
+/// Returns whether `line` ends with a backslash that is not itself escaped, which continues it on the next line.
+fn is_continued(line: &str) -> bool {
+    let trailing_backslashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
+    trailing_backslashes % 2 == 1
+}
+
+/// Resolves Java's escape sequences. A backslash before any other character, or at the end, is dropped.
 fn unescape(text: &str) -> String {
     let mut out = String::new();
     let mut chars = text.chars();

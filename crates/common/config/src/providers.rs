@@ -42,6 +42,37 @@ impl fmt::Display for ProviderError {
 
 impl std::error::Error for ProviderError {}
 
+/// The error for a placeholder that has no value.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot resolve `{placeholder}`: {cause}")]
+struct UnresolvedPlaceholder {
+    placeholder: String,
+    cause: LookupError,
+}
+
+/// The reason why a provider has no value for a placeholder.
+#[derive(Debug, thiserror::Error)]
+enum LookupError {
+    #[error("provider `{0}` is not listed in {PROVIDERS_CONFIG}")]
+    UnknownProvider(String),
+    #[error("an environment variable placeholder cannot have a path")]
+    UnexpectedPath,
+    #[error("the variable does not match allowlist.pattern")]
+    VariableNotAllowed,
+    #[error("the variable is not set")]
+    VariableNotSet,
+    #[error("the placeholder must include a path")]
+    MissingPath,
+    #[error("the file has no such key")]
+    MissingKey,
+    #[error("the key must be a file name")]
+    KeyIsPath,
+    #[error("the path is not in allowed.paths")]
+    PathNotAllowed,
+    #[error("failed to read {}: {error}", path.display())]
+    Unreadable { path: PathBuf, error: io::Error },
+}
+
 enum ConfigProvider {
     Env { allowlist: Option<Regex> },
     File(AllowedPaths),
@@ -67,8 +98,8 @@ pub fn resolve_placeholders(
             continue;
         }
 
-        let text =
-            substitute(value, &providers, sources).map_err(|reason| provider_error(key, reason))?;
+        let text = substitute(value, &providers, sources)
+            .map_err(|error| provider_error(key, error.to_string()))?;
         check_resolved(key, &text)?;
         if text != value {
             resolved.set_resolved(key, text);
@@ -83,7 +114,7 @@ fn substitute(
     value: &str,
     providers: &BTreeMap<&str, ConfigProvider>,
     sources: &dyn EnvAndFileAccess,
-) -> Result<String, String> {
+) -> Result<String, UnresolvedPlaceholder> {
     let mut text = String::new();
     let mut rest = value;
 
@@ -99,12 +130,9 @@ fn substitute(
 
         let result = match providers.get(name) {
             Some(provider) => provider.get(location, sources),
-            None => Err(format!(
-                "provider `{name}` is not listed in {PROVIDERS_CONFIG}"
-            )),
+            None => Err(LookupError::UnknownProvider(name.to_owned())),
         };
-        let replacement =
-            result.map_err(|reason| format!("cannot resolve `{placeholder}`: {reason}"))?;
+        let replacement = result.map_err(|cause| UnresolvedPlaceholder { placeholder, cause })?;
         text.push_str(&replacement);
     }
 
@@ -244,36 +272,33 @@ fn parse_allowlist(properties: &Properties, key: &str) -> Result<Option<Regex>, 
 }
 
 impl ConfigProvider {
-    /// Returns the value for `location`, which is `[path:]key`, or the reason why there is none.
-    fn get(&self, location: &str, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
+    /// Returns the value for `location`, which is `[path:]key`.
+    fn get(&self, location: &str, sources: &dyn EnvAndFileAccess) -> Result<String, LookupError> {
         let (path, key) = location.split_once(':').unwrap_or(("", location));
 
         match self {
-            ConfigProvider::Env { .. } if !path.is_empty() => {
-                Err("an environment variable placeholder cannot have a path".to_owned())
+            ConfigProvider::Env { .. } if !path.is_empty() => Err(LookupError::UnexpectedPath),
+            ConfigProvider::Env { allowlist } => {
+                if allowlist
+                    .as_ref()
+                    .is_some_and(|allowlist| !allowlist.is_match(key))
+                {
+                    return Err(LookupError::VariableNotAllowed);
+                }
+                sources.env_var(key).ok_or(LookupError::VariableNotSet)
             }
-            ConfigProvider::Env {
-                allowlist: Some(allowlist),
-            } if !allowlist.is_match(key) => {
-                Err("the variable does not match allowlist.pattern".to_owned())
-            }
-            ConfigProvider::Env { .. } => sources
-                .env_var(key)
-                .ok_or_else(|| "the variable is not set".to_owned()),
 
             ConfigProvider::File(_) | ConfigProvider::Directory(_) if path.is_empty() => {
-                Err("the placeholder must include a path".to_owned())
+                Err(LookupError::MissingPath)
             }
             ConfigProvider::File(allowed) => {
                 let file = Properties::parse(&allowed.read(Path::new(path), sources)?);
                 file.get(key)
                     .map(str::to_owned)
-                    .ok_or_else(|| "the file has no such key".to_owned())
+                    .ok_or(LookupError::MissingKey)
             }
             // A key with a slash could name a file outside the directory.
-            ConfigProvider::Directory(_) if key.contains('/') => {
-                Err("the key must be a file name".to_owned())
-            }
+            ConfigProvider::Directory(_) if key.contains('/') => Err(LookupError::KeyIsPath),
             ConfigProvider::Directory(allowed) => allowed.read(&Path::new(path).join(key), sources),
         }
     }
@@ -293,19 +318,22 @@ impl AllowedPaths {
         Ok(AllowedPaths(paths))
     }
 
-    fn read(&self, path: &Path, sources: &dyn EnvAndFileAccess) -> Result<String, String> {
+    fn read(&self, path: &Path, sources: &dyn EnvAndFileAccess) -> Result<String, LookupError> {
         let has_parent_dir = path
             .components()
             .any(|component| component == std::path::Component::ParentDir);
         let is_listed = !has_parent_dir && self.0.iter().any(|allowed| path.starts_with(allowed));
         let allows_all = self.0.is_empty();
         if !allows_all && !is_listed {
-            return Err("the path is not in allowed.paths".to_owned());
+            return Err(LookupError::PathNotAllowed);
         }
 
         sources
             .read_file(path)
-            .map_err(|error| format!("failed to read {}: {error}", path.display()))
+            .map_err(|error| LookupError::Unreadable {
+                path: path.to_owned(),
+                error,
+            })
     }
 }
 

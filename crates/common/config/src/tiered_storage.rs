@@ -159,16 +159,7 @@ pub fn validate_tiered_storage(
     };
     let is_enabled = configs.get_bool("remote.storage.enable");
 
-    if let Some(source) = topic.get(RestoreSource::CONFIG_NAME)
-        && !source.is_empty()
-        && before.get(RestoreSource::CONFIG_NAME) != Some(source)
-    {
-        let origin = source.parse::<RestoreSource>()?.origin;
-        if matches!(origin, RestoreOrigin::DeletedTopic(_)) && !is_enabled {
-            let name = RestoreSource::CONFIG_NAME;
-            return Err(format!("{name} requires remote.storage.enable=true").into());
-        }
-    }
+    check_restore_source(before, topic, is_enabled)?;
 
     if !is_enabled {
         // Disabling tiered storage deletes the remote data, which the user must confirm (KIP-950).
@@ -196,6 +187,27 @@ pub fn validate_tiered_storage(
 
     validate_local_retention(&configs, "bytes")?;
     validate_local_retention(&configs, "ms")
+}
+
+/// Checks a restore source that is new or has changed. A deleted topic can be restored only into a tiered one.
+fn check_restore_source(
+    before: &BTreeMap<String, String>,
+    topic: &BTreeMap<String, String>,
+    is_tiered: bool,
+) -> Result<(), ConfigError> {
+    let name = RestoreSource::CONFIG_NAME;
+    let Some(source) = topic.get(name) else {
+        return Ok(());
+    };
+    if source.is_empty() || before.get(name) == Some(source) {
+        return Ok(());
+    }
+
+    let origin = source.parse::<RestoreSource>()?.origin;
+    if matches!(origin, RestoreOrigin::DeletedTopic(_)) && !is_tiered {
+        return Err(format!("{name} requires remote.storage.enable=true").into());
+    }
+    Ok(())
 }
 
 /// Checks that the retention, local retention and copy lag in one `unit`, `bytes` or `ms`, are consistent.

@@ -155,16 +155,20 @@ pub fn duration_ms(text: &str) -> Option<i64> {
         };
         rest = after;
 
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
-        let whole_ms = whole.parse::<i64>().ok()?.saturating_mul(unit_ms);
-        let fraction_ms = thousandths.parse::<i64>().ok()? * unit_ms / 1_000;
-        total_ms = total_ms
-            .saturating_add(whole_ms)
-            .saturating_add(fraction_ms);
+        total_ms = total_ms.saturating_add(component_ms(number, unit_ms)?);
     }
 
     Some(total_ms)
+}
+
+/// Converts a number of units, such as `1.5`, to milliseconds. Digits after the third decimal place are ignored.
+fn component_ms(number: &str, unit_ms: i64) -> Option<i64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let thousandths: String = fraction.chars().chain("000".chars()).take(3).collect();
+
+    let whole_ms = whole.parse::<i64>().ok()?.saturating_mul(unit_ms);
+    let fraction_ms = thousandths.parse::<i64>().ok()? * unit_ms / 1_000;
+    Some(whole_ms.saturating_add(fraction_ms))
 }
 
 /// Returns whether `text` is a sequence of numbers that are each followed by a unit letter, such as `1H30M`. The

@@ -52,7 +52,8 @@ impl Controller {
         let leader = NodeId(request.broker_id);
         let mut changes_left = self.settings.partition_changes_per_batch;
 
-        // The previous batch may have ended within the last topic of the response.
+        // `response` has one entry for each topic that was started, in the order of the request. Only the last of these
+        // can be unfinished.
         let resume_at = response.topics.len().saturating_sub(1);
         for (position, requested) in request.topics.iter().enumerate().skip(resume_at) {
             if position == response.topics.len() {
@@ -65,15 +66,16 @@ impl Controller {
             let topic = self.image.topics().by_id(requested.topic_id);
             let results = &mut response.topics[position].partitions;
             let remaining = &requested.partitions[results.len()..];
-            for partition in remaining.iter().take(changes_left) {
+            let batch = &remaining[..remaining.len().min(changes_left)];
+            for partition in batch {
                 let outcome = self.alter_one_partition(leader, topic, partition, records);
                 results.push(partition_result(partition.partition_index, outcome));
             }
 
-            if remaining.len() > changes_left {
+            if batch.len() < remaining.len() {
                 return false;
             }
-            changes_left -= remaining.len();
+            changes_left -= batch.len();
         }
 
         true
@@ -96,17 +98,9 @@ impl Controller {
         let proposed_isr = self.check_proposed_isr(leader, partition, requested)?;
 
         // Slow followers are dropped instead of failing the request, whose other changes may be urgent.
-        let mut isr = proposed_isr.clone();
-        isr.retain(|node| {
-            *node == leader
-                || !self
-                    .image
-                    .is_excluded_from_isr(topic, partition, &proposed_isr, *node)
-        });
-
-        let keeps_members =
-            isr.len() == partition.isr.len() && isr.iter().all(|node| partition.isr.contains(node));
-        if isr != proposed_isr && keeps_members {
+        let isr = self.without_slow_followers(topic, partition, &proposed_isr);
+        let is_reduced = isr != proposed_isr;
+        if is_reduced && is_current_isr(partition, &isr) {
             // Without an error or a new partition epoch, the leader's proposal would stay pending.
             return Err(ErrorCode::IneligibleReplica);
         }
@@ -121,6 +115,23 @@ impl Controller {
 
         records.push(self.partition_record((topic.id(), requested.partition_index), record));
         Ok(next)
+    }
+
+    /// Returns `proposed_isr` without the followers that must stay out of it because their disks are slow.
+    fn without_slow_followers(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+        proposed_isr: &[NodeId],
+    ) -> Vec<NodeId> {
+        let mut isr = proposed_isr.to_vec();
+        isr.retain(|node| {
+            *node == partition.leader
+                || !self
+                    .image
+                    .is_excluded_from_isr(topic, partition, proposed_isr, *node)
+        });
+        isr
     }
 
     /// Checks that `leader` leads the partition, and proposes an ISR of itself and other eligible replicas. Returns
@@ -165,6 +176,11 @@ fn proposed_members(requested: &PartitionData) -> Vec<(NodeId, BrokerEpoch)> {
     states
         .map(|state| (NodeId(state.broker_id), BrokerEpoch(state.broker_epoch)))
         .collect()
+}
+
+/// Returns whether `isr`, which has no duplicates, has the same members as the ISR of `partition`.
+fn is_current_isr(partition: &PartitionRegistration, isr: &[NodeId]) -> bool {
+    isr.len() == partition.isr.len() && isr.iter().all(|node| partition.isr.contains(node))
 }
 
 fn partition_result(

@@ -195,6 +195,18 @@ impl NewProblems {
     }
 }
 
+/// What has become of a move of the current batch.
+enum MoveStatus {
+    /// The topic was deleted, or the move was rejected, canceled or replaced.
+    Abandoned,
+    Completed {
+        needs_election: bool,
+    },
+    /// The move is in progress, but cannot complete.
+    Blocked,
+    InProgress,
+}
+
 /// A summary of what a plan was based on.
 #[derive(Debug)]
 struct LastInput {
@@ -276,27 +288,12 @@ impl AutoBalancer {
         if pause == Some(PauseReason::OtherReassignment) {
             self.drop_plan_and_wait(now, QUIET_INTERVALS);
         } else if self.batch.is_empty() {
-            if self.plan.is_none() && self.is_plan_due(now, settings) {
-                let scope = self.scope(now, settings);
-                self.compute_plan(now, image, settings, scope, &mut out);
-            }
-            self.start_batch(now, image, settings, &mut out);
-        } else if self.is_full_disk_waiting() && self.is_plan_due(now, settings) {
-            // The current batch may take hours, so the moves that relieve a full disk join it.
-            self.compute_plan(now, image, settings, Scope::FullDisks, &mut out);
-            self.start_batch(now, image, settings, &mut out);
-
-            // This plan does not account for the older moves in the batch, so the rest of it is discarded.
-            self.plan = None;
+            self.plan_and_start_batch(now, image, settings, &mut out);
+        } else {
+            self.add_full_disk_moves(now, image, settings, &mut out);
         }
 
-        if pause != self.pause {
-            self.pause = pause;
-            out.events.push(match pause {
-                Some(reason) => BalancerEvent::Paused(reason),
-                None => BalancerEvent::Resumed,
-            });
-        }
+        self.set_pause(pause, &mut out);
         out
     }
 
@@ -314,6 +311,52 @@ impl AutoBalancer {
     #[must_use]
     pub fn pause_reason(&self) -> Option<PauseReason> {
         self.pause
+    }
+
+    /// Starts the next batch of the current plan. If there is no plan and one is due, computes it first.
+    fn plan_and_start_batch(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+        out: &mut BalancerOutput,
+    ) {
+        if self.plan.is_none() && self.is_plan_due(now, settings) {
+            let scope = self.scope(now, settings);
+            self.compute_plan(now, image, settings, scope, out);
+        }
+
+        self.start_batch(now, image, settings, out);
+    }
+
+    /// Adds the moves that relieve a full disk to the current batch, which may take hours.
+    fn add_full_disk_moves(
+        &mut self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+        out: &mut BalancerOutput,
+    ) {
+        if !self.is_full_disk_waiting() || !self.is_plan_due(now, settings) {
+            return;
+        }
+
+        self.compute_plan(now, image, settings, Scope::FullDisks, out);
+        self.start_batch(now, image, settings, out);
+
+        // This plan does not account for the older moves in the batch, so the rest of it is discarded.
+        self.plan = None;
+    }
+
+    /// Stores the reason to pause, and reports it if it has changed.
+    fn set_pause(&mut self, pause: Option<PauseReason>, out: &mut BalancerOutput) {
+        if pause != self.pause {
+            self.pause = pause;
+            out.events.push(match pause {
+                Some(reason) => BalancerEvent::Paused(reason),
+                None => BalancerEvent::Resumed,
+            });
+        }
     }
 
     /// Stores new reports. Returns the brokers that have a full log directory and had none before.
@@ -346,18 +389,14 @@ impl AutoBalancer {
         image: &MetadataImage,
         settings: &BalancerSettings,
     ) -> bool {
-        let mut brokers = BTreeMap::new();
-        for broker in image.brokers() {
-            let node = broker.node();
-            let previous = self.brokers.get(&node).copied();
-            let status = BrokerStatus::next(previous, broker, now, settings);
+        let brokers = self.next_statuses(now, image, settings);
 
-            // A report from before the change is obsolete. The broker gets the full time to send a new one.
-            if previous != Some(status) {
-                self.reports.remove(&node);
-                self.heard_at.insert(node, now);
+        // A report from before a change is obsolete. The broker gets the full time to send a new one.
+        for (node, status) in &brokers {
+            if self.brokers.get(node) != Some(status) {
+                self.reports.remove(node);
+                self.heard_at.insert(*node, now);
             }
-            brokers.insert(node, status);
         }
 
         // An unregistered broker counts as dead.
@@ -367,6 +406,7 @@ impl AutoBalancer {
             .iter()
             .any(|(node, previous)| *previous != BrokerStatus::Dead && is_dead(node));
 
+        // Forget the reports of brokers that are not online, and everything about those that are gone.
         self.reports
             .retain(|node, _| matches!(brokers.get(node), Some(BrokerStatus::Online { .. })));
         self.heard_at.retain(|node, _| brokers.contains_key(node));
@@ -377,6 +417,24 @@ impl AutoBalancer {
             self.on_brokers_changed(now);
         }
         has_new_dead_broker
+    }
+
+    /// Returns the status of each registered broker at time `now`.
+    fn next_statuses(
+        &self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+    ) -> BTreeMap<NodeId, BrokerStatus> {
+        let mut statuses = BTreeMap::new();
+        for broker in image.brokers() {
+            let previous = self.brokers.get(&broker.node()).copied();
+            statuses.insert(
+                broker.node(),
+                BrokerStatus::next(previous, broker, now, settings),
+            );
+        }
+        statuses
     }
 
     /// Discards the plan, its input and the backoff, which were based on the brokers' previous statuses.
@@ -392,7 +450,8 @@ impl AutoBalancer {
         }
     }
 
-    /// Removes the moves that have ended from the batch, and cancels those that are blocked or no longer wanted.
+    /// Removes the moves that have ended from the batch, and cancels those that are blocked or no longer wanted. If a
+    /// move ends without completing, the plan is dropped and the next one is delayed.
     fn check_batch(
         &mut self,
         now: MonotonicTime,
@@ -407,37 +466,26 @@ impl AutoBalancer {
 
         let mut is_interrupted = false;
         for planned in std::mem::take(&mut self.batch) {
-            let partition = match find_partition(image, &planned) {
-                Some(partition) if target_replicas(partition) == planned.target_replicas => {
-                    partition
+            match self.move_status(image, &planned) {
+                MoveStatus::InProgress if is_wanted(&planned) => self.batch.push(planned),
+                MoveStatus::InProgress | MoveStatus::Blocked => {
+                    is_interrupted = true;
+                    out.changes.push(BalancerChange::Cancel(planned));
                 }
-                // The topic was deleted, or the move was rejected, canceled or replaced.
-                _ => {
+                MoveStatus::Abandoned => {
                     is_interrupted = true;
                     out.events.push(BalancerEvent::Abandoned(planned));
-                    continue;
                 }
-            };
-
-            if !PartitionCondition::Reassigning.applies_to(partition) {
-                if PartitionCondition::NotLedByPreferred.applies_to(partition) {
-                    out.changes.push(BalancerChange::Elect(planned.clone()));
+                MoveStatus::Completed { needs_election } => {
+                    if needs_election {
+                        out.changes.push(BalancerChange::Elect(planned.clone()));
+                    }
+                    self.on_completed(now, settings, &planned);
+                    out.events.push(BalancerEvent::Completed(planned));
                 }
-                self.on_completed(now, settings, &planned);
-                out.events.push(BalancerEvent::Completed(planned));
-            } else if !is_wanted(&planned) || self.is_blocked(image, partition) {
-                is_interrupted = true;
-                out.changes.push(BalancerChange::Cancel(planned));
-            } else {
-                self.batch.push(planned);
             }
         }
-
-        if self.slow_at.is_some_and(|slow_at| now >= slow_at) {
-            self.slow_at = None;
-            out.events
-                .extend(self.batch.iter().cloned().map(BalancerEvent::Slow));
-        }
+        self.report_slow_moves(now, out);
 
         if is_interrupted {
             let intervals = self.increase_backoff().max(QUIET_INTERVALS);
@@ -445,6 +493,32 @@ impl AutoBalancer {
         } else if self.batch.is_empty() && self.plan.is_none() {
             // The reports so far predate the end of this batch.
             self.drop_plan_and_wait(now, self.wait_intervals);
+        }
+    }
+
+    fn move_status(&self, image: &MetadataImage, planned: &PlannedReassignment) -> MoveStatus {
+        let Some(partition) = find_partition(image, planned) else {
+            return MoveStatus::Abandoned;
+        };
+
+        if target_replicas(partition) != planned.target_replicas {
+            MoveStatus::Abandoned
+        } else if !PartitionCondition::Reassigning.applies_to(partition) {
+            let needs_election = PartitionCondition::NotLedByPreferred.applies_to(partition);
+            MoveStatus::Completed { needs_election }
+        } else if self.is_blocked(image, partition) {
+            MoveStatus::Blocked
+        } else {
+            MoveStatus::InProgress
+        }
+    }
+
+    /// Reports the moves of a batch that takes too long, once per batch.
+    fn report_slow_moves(&mut self, now: MonotonicTime, out: &mut BalancerOutput) {
+        if self.slow_at.is_some_and(|slow_at| now >= slow_at) {
+            self.slow_at = None;
+            out.events
+                .extend(self.batch.iter().cloned().map(BalancerEvent::Slow));
         }
     }
 
@@ -488,18 +562,8 @@ impl AutoBalancer {
         image: &MetadataImage,
         settings: &BalancerSettings,
     ) -> Option<PauseReason> {
-        // A reassignment is not awaited if it may need the replacement of a dead broker or the relief of a full one.
-        let is_stuck = |partition: &PartitionRegistration| {
-            let is_paused =
-                |node: &NodeId| self.full_brokers.contains(node) && !partition.isr.contains(node);
-            self.is_blocked(image, partition) || partition.adding.iter().any(is_paused)
-        };
-
-        let mut reassigning = image
-            .topics()
-            .partitions_in(PartitionCondition::Reassigning);
         // A batch in progress continues. Once it is empty, any reassignment was started by someone else.
-        if self.batch.is_empty() && reassigning.any(|(_, _, partition)| !is_stuck(partition)) {
+        if self.batch.is_empty() && self.has_progressing_reassignment(image) {
             return Some(PauseReason::OtherReassignment);
         }
 
@@ -511,6 +575,22 @@ impl AutoBalancer {
             .online_brokers()
             .find(|node| self.is_overdue(*node, now, settings));
         overdue.map(PauseReason::MissingReport)
+    }
+
+    /// Returns whether a reassignment is worth waiting for. It is not if it may need the replacement of a dead broker
+    /// or the relief of a full one.
+    fn has_progressing_reassignment(&self, image: &MetadataImage) -> bool {
+        let mut reassigning = image
+            .topics()
+            .partitions_in(PartitionCondition::Reassigning);
+
+        reassigning.any(|(_, _, partition)| {
+            let awaits_full_broker = partition
+                .adding
+                .iter()
+                .any(|node| self.full_brokers.contains(node) && !partition.isr.contains(node));
+            !awaits_full_broker && !self.is_blocked(image, partition)
+        })
     }
 
     /// Returns a broker that is offline but not yet dead.
@@ -599,6 +679,17 @@ impl AutoBalancer {
             loads: loads.collect(),
         });
 
+        self.adopt_plan(now, plan, scope, out);
+    }
+
+    /// Reports a new plan, and makes it the current one unless it is empty.
+    fn adopt_plan(
+        &mut self,
+        now: MonotonicTime,
+        plan: planning::Plan,
+        scope: Scope,
+        out: &mut BalancerOutput,
+    ) {
         let moves = plan.schedule.remaining();
         if moves > 0 || scope == Scope::Full {
             out.events.push(BalancerEvent::Planned(moves));

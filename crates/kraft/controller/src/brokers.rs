@@ -314,20 +314,24 @@ impl Controller {
             && old_dirs.iter().all(|dir| request.log_dirs.contains(dir))
             && is_online_dir(partition.directory_of(previous.node()), &request.log_dirs);
 
-        let uses_fsync = if metadata::is_internal_topic(topic.name()) {
-            // Brokers always use `fsync` for internal topics, whatever their configs say.
-            true
-        } else {
-            match self
-                .image
-                .config(TOPIC_RESOURCE_TYPE, topic.name(), "durability")
-            {
-                Some(durability) => durability.trim() == "fsync",
-                None => default_durability == FSYNC_BY_DEFAULT,
-            }
-        };
+        has_same_disks && self.uses_fsync(topic, default_durability)
+    }
 
-        has_same_disks && uses_fsync
+    /// Returns whether a broker that has registered with `default_durability` syncs the records of `topic` before it
+    /// acknowledges them.
+    fn uses_fsync(&self, topic: &TopicImage, default_durability: &[u8]) -> bool {
+        if metadata::is_internal_topic(topic.name()) {
+            // Brokers always use `fsync` for internal topics, whatever their configs say.
+            return true;
+        }
+
+        match self
+            .image
+            .config(TOPIC_RESOURCE_TYPE, topic.name(), "durability")
+        {
+            Some(durability) => durability.trim() == "fsync",
+            None => default_durability == FSYNC_BY_DEFAULT,
+        }
     }
 
     /// Rejects a broker that does not support the cluster's finalized feature levels. The error lists all unsupported
@@ -408,33 +412,46 @@ impl Controller {
         // A broker's epoch is the offset of its registration record, so this checks whether the broker has replayed its
         // own registration.
         let is_caught_up = request.current_metadata_offset >= epoch.0;
-        let was_fenced = !self.image.is_alive(node);
-        let is_handing_over =
-            request.want_shut_down && !was_fenced && !self.is_shutdown_complete(node);
-        let wants_inactive = request.want_fence || request.want_shut_down;
-        let is_starting = was_fenced && !is_caught_up;
-        let is_fenced = !is_handing_over && (wants_inactive || is_starting);
+        let target = self.heartbeat_target(request, is_caught_up);
 
-        let records = if is_handing_over {
-            self.start_controlled_shutdown(node, epoch)
-        } else if is_fenced {
-            self.fence_broker(node)
-        } else {
-            self.unfence_and_update_dirs(request)
+        let records = match target {
+            BrokerTarget::HandingOver => self.start_controlled_shutdown(node, epoch),
+            BrokerTarget::Fenced => self.fence_broker(node),
+            BrokerTarget::Active => self.unfence_and_update_dirs(request),
         };
 
         // A replica may have been assigned to a log directory that was already offline.
-        if !is_fenced {
+        if target != BrokerTarget::Fenced {
             self.start_sweep_if_needed();
         }
 
         let response = BrokerHeartbeatResponse {
             is_caught_up,
-            is_fenced,
-            should_shut_down: request.want_shut_down && !is_handing_over,
+            is_fenced: target == BrokerTarget::Fenced,
+            should_shut_down: request.want_shut_down && target == BrokerTarget::Fenced,
             ..BrokerHeartbeatResponse::default()
         };
         Ok(ControllerResult { records, response })
+    }
+
+    /// Returns the state that a heartbeat puts its broker in.
+    fn heartbeat_target(
+        &self,
+        request: &BrokerHeartbeatRequest,
+        is_caught_up: bool,
+    ) -> BrokerTarget {
+        let node = NodeId(request.broker_id);
+        let is_fenced = !self.image.is_alive(node);
+        if request.want_shut_down && !is_fenced && !self.is_shutdown_complete(node) {
+            return BrokerTarget::HandingOver;
+        }
+
+        let is_starting = is_fenced && !is_caught_up;
+        if request.want_fence || request.want_shut_down || is_starting {
+            BrokerTarget::Fenced
+        } else {
+            BrokerTarget::Active
+        }
     }
 
     /// Extends a broker's session for a heartbeat that arrived at time `received`. Does not change any metadata.
@@ -694,6 +711,15 @@ fn registration_response(broker_epoch: i64) -> BrokerRegistrationResponse {
         broker_epoch,
         ..Default::default()
     }
+}
+
+/// The state that a heartbeat puts its broker in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BrokerTarget {
+    Active,
+    /// The broker is shutting down, and keeps serving until the others know the new leaders of its partitions.
+    HandingOver,
+    Fenced,
 }
 
 /// Builds the record that registers a broker, which starts out fenced.

@@ -258,7 +258,7 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
         check_topic_name(name)
-            .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
+            .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
         if self.image.topics().by_name(name).is_none() {
             let reason = format!("The topic '{name}' does not exist.");
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));

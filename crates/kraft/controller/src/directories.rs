@@ -78,8 +78,18 @@ impl Controller {
             self.load_reports.insert(node, LoadReport::decode(bytes)?);
         }
 
+        Ok(self.assign_listed_replicas(node, request))
+    }
+
+    /// Assigns each replica that `request` lists to its directory. The response has the same layout as the request.
+    fn assign_listed_replicas(
+        &self,
+        node: NodeId,
+        request: &AssignReplicasToDirsRequest,
+    ) -> ControllerResult<AssignReplicasToDirsResponse> {
         let mut records = Vec::new();
         let mut response = AssignReplicasToDirsResponse::default();
+
         for directory in &request.directories {
             let mut topics = Vec::new();
             for topic in &directory.topics {
@@ -93,7 +103,7 @@ impl Controller {
             });
         }
 
-        Ok(ControllerResult { records, response })
+        ControllerResult { records, response }
     }
 
     /// Adds the records that assign the listed replicas of `node` to `directory`. Returns the result of each partition.
@@ -151,6 +161,13 @@ impl Controller {
             return Ok(None);
         }
 
+        let change = if directory == Uuid::LOST_DIR {
+            self.take_replica_offline(topic, partition, node)
+        } else {
+            None
+        };
+
+        // The record lists the directories of all replicas, in their order.
         let mut directories = Vec::new();
         for replica in &partition.replicas {
             if *replica == node {
@@ -159,14 +176,10 @@ impl Controller {
                 directories.push(partition.directory_of(*replica));
             }
         }
-
-        let mut record = PartitionChangeRecord::default();
-        if directory == Uuid::LOST_DIR
-            && let Some(change) = self.take_replica_offline(topic, partition, node)
-        {
-            record = change;
-        }
-        record.directories = Some(directories);
+        let record = PartitionChangeRecord {
+            directories: Some(directories),
+            ..change.unwrap_or_default()
+        };
 
         Ok(Some(self.partition_record((topic.id(), index), record)))
     }

@@ -86,7 +86,8 @@ impl Controller {
     ) -> bool {
         let mut elections_left = self.settings.partition_changes_per_batch;
 
-        // The previous batch may have ended within the last topic of the results.
+        // `results` has one entry for each topic that was started, in the order of the request. Only the last of these
+        // can be unfinished.
         let resume_at = results.len().saturating_sub(1);
         for (position, listed) in requested.iter().enumerate().skip(resume_at) {
             if position == results.len() {
@@ -96,14 +97,15 @@ impl Controller {
             let topic = self.image.topics().by_name(&listed.topic);
             let topic_results = &mut results[position].partition_result;
             let remaining = &listed.partitions[topic_results.len()..];
-            for index in remaining.iter().take(elections_left) {
+            let batch = &remaining[..remaining.len().min(elections_left)];
+            for index in batch {
                 topic_results.push(self.run_requested_election(topic, *index, election, records));
             }
 
-            if remaining.len() > elections_left {
+            if batch.len() < remaining.len() {
                 return false;
             }
-            elections_left -= remaining.len();
+            elections_left -= batch.len();
         }
 
         true
@@ -151,19 +153,7 @@ impl Controller {
         };
         let key = (topic.id(), index);
 
-        // A disk that is merely unmounted looks like a lost one, so the operator must name the partition (RFC 0006).
-        let may_restart_empty =
-            election.elect == LeaderElectionType::Unclean && election.names_partitions;
-        let restart = if may_restart_empty {
-            self.restart_without_log(topic, index, partition)
-        } else {
-            None
-        };
-        let change = match restart {
-            Some(record) => Ok(record),
-            None => self.election_record(topic, index, partition, election.elect),
-        };
-        let record = match change {
+        let record = match self.requested_change(topic, index, partition, election) {
             Ok(record) => record,
             Err(error) => return partition_result(index, Err(error)),
         };
@@ -176,6 +166,25 @@ impl Controller {
             records.push(self.partition_record(key, record));
         }
         result
+    }
+
+    /// Returns the change that a requested election makes. As a last resort, it restarts the partition without a log.
+    fn requested_change(
+        &self,
+        topic: &TopicImage,
+        index: i32,
+        partition: &PartitionRegistration,
+        election: RequestedElection,
+    ) -> Result<PartitionChangeRecord, ApiError> {
+        // A disk that is merely unmounted looks like a lost one, so the operator must name the partition (RFC 0006).
+        let may_restart_empty =
+            election.elect == LeaderElectionType::Unclean && election.names_partitions;
+        if may_restart_empty && let Some(record) = self.restart_without_log(topic, index, partition)
+        {
+            return Ok(record);
+        }
+
+        self.election_record(topic, index, partition, election.elect)
     }
 
     pub(crate) fn elect_partition(
@@ -213,15 +222,17 @@ impl Controller {
         };
 
         let change = self.change_partition(topic, partition, spec);
+        let record = change.map(|(_, record)| record);
 
-        let is_preferred = elect == LeaderElectionType::Preferred;
-        match change {
+        if elect == LeaderElectionType::Preferred {
+            let reason = "The preferred leader was not available.";
+            return record
+                .ok_or_else(|| ApiError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
+        }
+
+        match record {
             // A negative `leader` means that the leader is unchanged or that there is none.
-            Some((_, record)) if is_preferred || record.leader >= 0 => Ok(record),
-            _ if is_preferred => Err(ApiError::new(
-                ErrorCode::PreferredLeaderNotAvailable,
-                "The preferred leader was not available.",
-            )),
+            Some(record) if record.leader >= 0 => Ok(record),
             _ => Err(ApiError::new(
                 ErrorCode::EligibleLeadersNotAvailable,
                 "No eligible leaders are available.",

@@ -24,24 +24,21 @@ impl Controller {
         local_node: NodeId,
         exited: &BTreeMap<NodeId, BrokerEpoch>,
     ) -> Vec<VersionedRecord> {
-        let has_failed = |broker: &BrokerRegistration| {
-            let node = broker.node();
-            let has_exited = exited.get(&node) == Some(&broker.epoch());
-            has_exited || (node != local_node && self.is_session_expired(node, now))
-        };
-
-        let mut failed = Vec::new();
-        let mut is_another_silent = false;
-        for broker in self.image.brokers().filter(|broker| !broker.is_fenced()) {
-            if has_failed(broker) {
-                failed.push(broker.node());
-            } else if broker.node() != local_node && self.is_silent(broker.node(), now) {
-                is_another_silent = true;
-            }
-        }
+        let (mut failed, running): (Vec<NodeId>, Vec<NodeId>) = self
+            .image
+            .brokers()
+            .filter(|broker| !broker.is_fenced())
+            .map(BrokerRegistration::node)
+            .partition(|node| {
+                let has_timed_out = *node != local_node && self.is_session_expired(*node, now);
+                has_timed_out || self.has_exited(*node, exited)
+            });
 
         // A silent broker may have failed at the same time. If the brokers left the ISR one at a time, the last one
         // would seem to be the only complete replica, so wait for a limited time and fence them together.
+        let is_another_silent = running
+            .iter()
+            .any(|node| *node != local_node && self.is_silent(*node, now));
         let may_wait = failed.iter().all(|node| now < self.wait_deadline(*node));
         if failed.is_empty() || (is_another_silent && may_wait) {
             return Vec::new();
@@ -63,6 +60,13 @@ impl Controller {
             .into_iter()
             .flat_map(|node| self.fence_broker(node))
             .collect()
+    }
+
+    /// Returns whether `exited` lists the registered incarnation of the broker `node`.
+    fn has_exited(&self, node: NodeId, exited: &BTreeMap<NodeId, BrokerEpoch>) -> bool {
+        self.image
+            .broker(node)
+            .is_some_and(|broker| exited.get(&node) == Some(&broker.epoch()))
     }
 
     /// Returns whether the registration of a restarted broker must wait, so that its previous incarnation is fenced

@@ -36,6 +36,26 @@ pub enum LogCondition {
 }
 
 impl LogCondition {
+    /// Returns the condition to report to every controller, or `None` to report nothing. A controller of an earlier
+    /// release rejects the request if it finds an extended condition there.
+    fn basic(self) -> Option<Self> {
+        match self {
+            Self::Absent => None,
+            // Such a controller compares all logs after a crash anyway, so `Intact` is safe for it.
+            Self::Recovered => Some(Self::Intact),
+            Self::Intact
+            | Self::Corrupt
+            | Self::NeedsRebuild
+            | Self::Incomplete
+            | Self::Unreadable => Some(self),
+        }
+    }
+
+    /// Returns whether controllers of earlier releases do not know this condition.
+    fn is_extended(self) -> bool {
+        matches!(self, Self::Absent | Self::Recovered)
+    }
+
     fn from_code(code: u8) -> Option<Self> {
         match code {
             0 => Some(Self::Intact),
@@ -90,6 +110,9 @@ impl LogReport {
     }
 
     /// Builds the request that delivers `reports`, of which there may be at most [`MAX_REPORTS_PER_REQUEST`].
+    ///
+    /// The basic field has each report in the form that all releases understand. The extended field, which earlier
+    /// releases ignore and later ones prefer, has the exact form of the reports whose condition is newer.
     #[must_use]
     pub fn build_request(
         node: NodeId,
@@ -99,16 +122,11 @@ impl LogReport {
         let mut basic = Vec::new();
         let mut extended = Vec::new();
         for report in reports {
-            // An earlier controller would reject `Absent` and `Recovered`, so they go in a field that it ignores.
-            match report.condition {
-                LogCondition::Absent => report.encode(report.condition, &mut extended),
-                LogCondition::Recovered => {
-                    // An earlier controller compares all logs after a crash anyway, so `Intact` is safe for it.
-                    // A current one prefers the extended report.
-                    report.encode(LogCondition::Intact, &mut basic);
-                    report.encode(report.condition, &mut extended);
-                }
-                _ => report.encode(report.condition, &mut basic),
+            if let Some(condition) = report.condition.basic() {
+                report.encode(condition, &mut basic);
+            }
+            if report.condition.is_extended() {
+                report.encode(report.condition, &mut extended);
             }
         }
 
@@ -139,6 +157,7 @@ impl LogReport {
         Ok(reports)
     }
 
+    /// Appends this report to `out`, with `condition` in place of its own, and with only its latest epochs.
     fn encode(&self, condition: LogCondition, out: &mut Vec<u8>) {
         let (topic_id, index) = self.partition;
         out.extend(topic_id.0.to_be_bytes());
@@ -150,11 +169,13 @@ impl LogReport {
             out.extend(offset.0.to_be_bytes());
         }
 
-        let count = u8::try_from(self.epochs.len())
-            .unwrap_or(u8::MAX)
-            .min(MAX_REPORTED_EPOCHS);
-        out.push(count);
-        for (epoch, start) in &self.epochs[self.epochs.len() - usize::from(count)..] {
+        let omitted_count = self
+            .epochs
+            .len()
+            .saturating_sub(usize::from(MAX_REPORTED_EPOCHS));
+        let latest_epochs = &self.epochs[omitted_count..];
+        out.push(latest_epochs.len() as u8);
+        for (epoch, start) in latest_epochs {
             out.extend(epoch.0.to_be_bytes());
             out.extend(start.0.to_be_bytes());
         }

@@ -112,7 +112,7 @@ impl Controller {
         request: &AlterMirrorRequest<'_>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         check_topic_name(&request.name)
-            .map_err(|reason| invalid(reason.replacen("Topic", "Mirror", 1)))?;
+            .map_err(|error| invalid(format!("Mirror name is invalid: {}", error.violation)))?;
         if self.image.mirror(&request.name).is_some() {
             let reason = format!("mirror {} already exists", request.name);
             return Err(ApiError::new(ErrorCode::DuplicateResource, reason));
@@ -157,6 +157,7 @@ impl Controller {
         Some(skip_producer_ids_record(range * ProducerId::RESTORE_GAP))
     }
 
+    /// Returns the records that merge the requested settings into those of a mirror whose cutover has not begun.
     fn alter_mirror_settings(
         &self,
         request: &AlterMirrorRequest<'_>,
@@ -164,10 +165,11 @@ impl Controller {
         // A cutover waits if it cannot set records aside, so the operator must be able to give them up.
         let only_sets_aside =
             matches!(&request.settings[..], [only] if only.name == config::SET_ASIDE_SETTING);
-        let mirror = match self.find_mirror(&request.name)? {
-            stopping if only_sets_aside && stopping.state == MirrorState::Stopping => stopping,
-            _ => self.mirror_before_cutover(&request.name)?,
-        };
+        let mut mirror = self.find_mirror(&request.name)?;
+        let is_allowed_in_cutover = only_sets_aside && mirror.state == MirrorState::Stopping;
+        if !is_allowed_in_cutover {
+            mirror = self.mirror_before_cutover(&request.name)?;
+        }
 
         let sets_failback = request
             .settings
@@ -196,6 +198,8 @@ impl Controller {
         Ok(self.mirror_records(mirror))
     }
 
+    /// Returns the records that delete a mirror, release its reserved topics, and delete its read-only topics. Fails if
+    /// there is a read-only topic that may not be deleted.
     fn delete_mirror(
         &self,
         request: &AlterMirrorRequest<'_>,
@@ -206,20 +210,23 @@ impl Controller {
         for (topic, link) in self.image.mirrored_topics(&name) {
             if link.is_reserved {
                 topic_records.extend(self.link_records(topic.id(), &link.released()));
-            } else if !request.delete_topics {
+                continue;
+            }
+
+            if !request.delete_topics {
                 return Err(invalid(format!(
                     "mirror {name} still has read-only topics, such as {}. Promote it or fail over to keep them, or \
                      delete them with --delete-topics",
                     topic.name()
                 )));
-            } else if self.settings.delete_topic_enable {
-                topic_records.extend(self.topic_removal_records(topic.id()));
-            } else {
+            }
+            if !self.settings.delete_topic_enable {
                 return Err(ApiError::new(
                     ErrorCode::TopicDeletionDisabled,
                     "Topic deletion is disabled.",
                 ));
             }
+            topic_records.extend(self.topic_removal_records(topic.id()));
         }
 
         // Brokers set aside the topics that are removed after their mirror. The order is in the metadata log, so it
@@ -386,16 +393,22 @@ impl Controller {
             return Err(invalid("the topic belongs to another mirror"));
         }
 
+        let is_reserved = active_link.as_ref().is_some_and(|link| link.is_reserved);
+        let is_unlinked = active_link.is_none();
+
         match (action, active_link) {
             (MirrorTopicAction::Reserve, None) => Ok(self.reserve_topic(&topic, new_link)),
-            (MirrorTopicAction::Attach, link)
-                if link.as_ref().is_none_or(|link| link.is_reserved) =>
-            {
+            (MirrorTopicAction::Attach, _) if is_unlinked || is_reserved => {
                 let min_epoch = epoch_above(change.source_leader_epoch)?;
                 self.relink(&topic, &new_link, min_epoch)
             }
+            // Partitions go first and alone, so that a config that this cluster rejects does not keep their records
+            // out.
+            (MirrorTopicAction::Update, Some(_)) if lacks_partitions(&topic, change) => {
+                self.add_mirror_partitions(context, change)
+            }
             (MirrorTopicAction::Update, Some(link)) => {
-                self.update_mirror_topic(context, change, &topic, link)
+                self.update_mirror_configs(context, change, &topic, link)
             }
             (MirrorTopicAction::RaiseEpochs, Some(_)) => self.raise_listed_epochs(change, &topic),
             (MirrorTopicAction::Release, Some(link)) if link.is_reserved => {
@@ -524,47 +537,39 @@ impl Controller {
             && !context.new_topic_ids.contains(&source_id)
     }
 
-    /// Returns the records that give a topic the partition count of its source, or else the configs.
-    fn update_mirror_topic(
+    /// Returns the records that give a topic the partition count of its source.
+    fn add_mirror_partitions(
         &mut self,
         context: &mut TopicChangeContext,
+        change: &MirrorTopicChange<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let policy = self.topic_policy();
+        let requested = CreatePartitionsTopic {
+            name: change.name.clone(),
+            count: change.partition_count,
+            assignments: None,
+            ..Default::default()
+        };
+        let epoch = epoch_above(change.source_leader_epoch)?;
+
+        self.add_partitions(&requested, &policy, &mut context.partition_budget, epoch)
+    }
+
+    /// Returns the records that give a topic the configs of its source, and note in its link whether those are known.
+    fn update_mirror_configs(
+        &self,
+        context: &TopicChangeContext,
         change: &MirrorTopicChange<'_>,
         topic: &TopicImage,
         mut link: MirrorLink,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let policy = self.topic_policy();
-
-        // Partitions go first and alone, so that a config that this cluster rejects does not keep their records out.
-        let needs_partitions = usize::try_from(change.partition_count)
-            .is_ok_and(|count| count > topic.partition_count());
-        if needs_partitions {
-            let requested = CreatePartitionsTopic {
-                name: change.name.clone(),
-                count: change.partition_count,
-                assignments: None,
-                ..Default::default()
-            };
-            let epoch = epoch_above(change.source_leader_epoch)?;
-            return self.add_partitions(&requested, &policy, &mut context.partition_budget, epoch);
-        }
-
         let before = self.current_configs(TOPIC_RESOURCE_TYPE, topic.name());
-        let requested = change
-            .configs
-            .iter()
-            .map(|config| (config.name.to_string(), config.value.to_string()));
-
-        let mut configs = before.clone();
-        if change.has_unknown_configs {
-            // These configs only stand in for unknown ones, so they replace nothing.
-            for (name, value) in requested {
-                configs.entry(name).or_insert(value);
-            }
+        let configs = if change.has_unknown_configs {
+            with_fallback_configs(before.clone(), change)
         } else {
-            // Remove the mirrored configs first, so that one that the source no longer sets is deleted here too.
-            configs.retain(|name, _| !context.config.topic_configs.matches(name));
-            configs.extend(requested);
-        }
+            with_source_configs(before.clone(), change, &context.config)
+        };
 
         self.check_values(TOPIC_RESOURCE_TYPE, topic.name(), &configs)?;
         self.check_topic_config_change(&policy, topic.name(), &before, &configs)?;
@@ -595,7 +600,9 @@ impl Controller {
             records = self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs);
         }
 
-        records.extend(self.relink(topic, &link.released(), LeaderEpoch(0))?);
+        // Relinking raises each leader epoch anyway, so no minimum is needed.
+        let min_epoch = LeaderEpoch(0);
+        records.extend(self.relink(topic, &link.released(), min_epoch)?);
         Ok(records)
     }
 
@@ -677,4 +684,34 @@ fn epoch_above(source_epoch: i32) -> Result<LeaderEpoch, ApiError> {
 
 fn invalid(reason: impl ToString) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, reason.to_string())
+}
+
+/// Returns whether the source of `topic` has more partitions.
+fn lacks_partitions(topic: &TopicImage, change: &MirrorTopicChange<'_>) -> bool {
+    usize::try_from(change.partition_count).is_ok_and(|count| count > topic.partition_count())
+}
+
+/// Adds the configs in `change` that `configs` does not set. They only stand in for those of a source that cannot be
+/// read, so they replace nothing.
+fn with_fallback_configs(mut configs: Configs, change: &MirrorTopicChange<'_>) -> Configs {
+    for config in &change.configs {
+        configs
+            .entry(config.name.to_string())
+            .or_insert_with(|| config.value.to_string());
+    }
+    configs
+}
+
+/// Replaces all configs that `mirror` copies with those in `change`, so that one that the source no longer sets is
+/// deleted here too.
+fn with_source_configs(
+    mut configs: Configs,
+    change: &MirrorTopicChange<'_>,
+    mirror: &MirrorConfig,
+) -> Configs {
+    configs.retain(|name, _| !mirror.topic_configs.matches(name));
+    for config in &change.configs {
+        configs.insert(config.name.to_string(), config.value.to_string());
+    }
+    configs
 }

@@ -111,12 +111,9 @@ pub(crate) fn compute_partition_change(
     update_leader(partition, &mut next, &spec, &can_lead);
     update_last_known_elr(partition, &mut next, &spec);
 
-    let drops_replica = partition
-        .replicas
-        .iter()
-        .any(|node| !next.replicas.contains(node));
     // Completing a reassignment or dropping a replica changes the set of followers, even if the leader stays.
-    let is_new_epoch = completes_reassignment || drops_replica || spec.starts_new_epoch;
+    let is_new_epoch =
+        completes_reassignment || drops_replica(partition, &next) || spec.starts_new_epoch;
     let record = change_record(partition, &next, is_new_epoch);
     // Every field's default means "unchanged".
     if record == PartitionChangeRecord::default() {
@@ -128,6 +125,13 @@ pub(crate) fn compute_partition_change(
         next.leader_epoch = LeaderEpoch(next.leader_epoch.0.saturating_add(1));
     }
     Some((next, record))
+}
+
+fn drops_replica(before: &PartitionRegistration, next: &PartitionRegistration) -> bool {
+    before
+        .replicas
+        .iter()
+        .any(|node| !next.replicas.contains(node))
 }
 
 /// Sets the requested ISR, and removes the offline and the damaged replicas from it.
@@ -344,7 +348,8 @@ fn elect(
     }
 }
 
-/// Chooses a leader among the least demoted online members of the ISR, or of the ELR if the ISR is empty.
+/// Chooses a leader among the least demoted online members of the ISR, or of the ELR if the ISR is empty. The preferred
+/// replica wins a preferred election. Otherwise the current leader stays, or else the first in the assignment wins.
 fn find_clean_leader(
     partition: &PartitionRegistration,
     spec: &PartitionChangeSpec,
@@ -355,28 +360,31 @@ fn find_clean_leader(
     } else {
         &partition.isr
     };
-    let is_candidate = |node: &NodeId| members.contains(node) && can_lead(*node);
+    let mut candidates = partition.replicas.clone();
+    candidates.retain(|node| members.contains(node) && can_lead(*node));
 
     // `None`, which stands for a replica that is not demoted, is less than any reason.
-    let candidates = partition.replicas.iter().filter(|node| is_candidate(node));
     let least_demotion = candidates
+        .iter()
         .map(|node| spec.demoted.get(node))
         .min()
         .flatten();
-    let is_eligible =
-        |node: &NodeId| is_candidate(node) && spec.demoted.get(node) == least_demotion;
+    candidates.retain(|node| spec.demoted.get(node) == least_demotion);
 
     if spec.elect == LeaderElectionType::Preferred
         && let Some(preferred) = partition.replicas.first()
-        && is_eligible(preferred)
+        && candidates.contains(preferred)
     {
         return Some(*preferred);
     }
 
-    if is_eligible(&partition.leader) {
-        return Some(partition.leader);
+    // The leader is checked by itself, because the change may have removed it from the replicas.
+    let leader = partition.leader;
+    if members.contains(&leader) && can_lead(leader) && spec.demoted.get(&leader) == least_demotion
+    {
+        return Some(leader);
     }
-    partition.replicas.iter().copied().find(is_eligible)
+    candidates.first().copied()
 }
 
 /// Chooses a leader that may lack committed records, by Kafka's rules.

@@ -32,43 +32,75 @@ pub(crate) fn assign_replicas(
     let mut variation = SeededRng::new(seed);
     let first_round = (variation.next_u64() >> 33) as usize;
     let ring = interleave_by_rack(usable, &mut variation);
-
-    let leaders: Vec<usize> = (0..ring.len())
-        .filter(|position| !ring[*position].broker.is_inactive)
-        .collect();
-    let first_leader = (seed % leaders.len() as u64) as usize;
-
-    // The candidates for the second replica, by leader.
-    let mut successors: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    // For each position from the third on, the number of replicas that each broker has in that position.
-    let mut replica_counts = vec![vec![0_usize; ring.len()]; factor.saturating_sub(2)];
+    let leaders = leader_rotation(&ring, seed);
+    let mut followers = FollowerChooser::new(&ring, factor);
 
     let mut assignments = Vec::with_capacity(partitions);
     for partition in 0..partitions {
-        let leader = leaders[(first_leader + partition) % leaders.len()];
-        let mut chosen = vec![leader];
+        // In each round, every active broker leads one partition.
+        let round = first_round + partition / leaders.len();
+        let leader = leaders[partition % leaders.len()];
 
-        if factor > 1 {
-            let candidates = successors
-                .entry(leader)
-                .or_insert_with(|| next_candidates(&ring, &chosen, ring.len()));
-            // The second replica takes over when the leader fails. Each leader cycles through its candidates, so
-            // that its load then spreads evenly.
-            let round = first_round + partition / leaders.len();
-            chosen.push(candidates[round % candidates.len()]);
-        }
-
-        for counts in &mut replica_counts {
-            let follower = choose_follower(&ring, &chosen, counts);
-            counts[follower] += 1;
-            chosen.push(follower);
-        }
-
+        let chosen = followers.choose_replicas(leader, round);
         let replicas = chosen.iter().map(|position| ring[*position].broker.node);
         assignments.push(replicas.collect());
     }
 
     assignments
+}
+
+/// Returns the ring positions of the active brokers, starting at the one that `seed` selects.
+fn leader_rotation(ring: &[RingEntry<'_>], seed: u64) -> Vec<usize> {
+    let mut leaders: Vec<usize> = (0..ring.len())
+        .filter(|position| !ring[*position].broker.is_inactive)
+        .collect();
+    let first_leader = (seed % leaders.len() as u64) as usize;
+    leaders.rotate_left(first_leader);
+    leaders
+}
+
+/// Chooses the followers of one topic's partitions. Brokers are identified by their position in the ring.
+struct FollowerChooser<'a> {
+    ring: &'a [RingEntry<'a>],
+    factor: usize,
+    /// The candidates for the second replica, by leader.
+    successors: BTreeMap<usize, Vec<usize>>,
+    /// For each position in an assignment from the third on, the number of replicas that each broker has there.
+    replica_counts: Vec<Vec<usize>>,
+}
+
+impl<'a> FollowerChooser<'a> {
+    fn new(ring: &'a [RingEntry<'a>], factor: usize) -> Self {
+        Self {
+            ring,
+            factor,
+            successors: BTreeMap::new(),
+            replica_counts: vec![vec![0; ring.len()]; factor.saturating_sub(2)],
+        }
+    }
+
+    /// Returns `leader` and the followers of the partition that it leads in `round`.
+    fn choose_replicas(&mut self, leader: usize, round: usize) -> Vec<usize> {
+        let ring = self.ring;
+        let mut chosen = vec![leader];
+
+        if self.factor > 1 {
+            let candidates = self
+                .successors
+                .entry(leader)
+                .or_insert_with(|| next_candidates(ring, &chosen, ring.len()));
+            // The second replica takes over when the leader fails. Each leader cycles through its candidates, so
+            // that its load then spreads evenly.
+            chosen.push(candidates[round % candidates.len()]);
+        }
+
+        for counts in &mut self.replica_counts {
+            let follower = choose_follower(ring, &chosen, counts);
+            counts[follower] += 1;
+            chosen.push(follower);
+        }
+        chosen
+    }
 }
 
 /// Returns the one of the two nearest candidates that has the lower of the `counts`. Always taking the nearest broker
@@ -138,7 +170,9 @@ fn group_by_rack(usable: &[UsableBroker]) -> Vec<Vec<&UsableBroker>> {
 /// Returns up to `limit` brokers that can host the next replica of a partition, in ring order after the last of the
 /// `chosen` ones. They are in the racks with the fewest replicas so far, and inactive only if no active broker is.
 fn next_candidates(ring: &[RingEntry<'_>], chosen: &[usize], limit: usize) -> Vec<usize> {
-    // A partition fills the racks in the same layers as the ring does, whichever brokers it chooses.
+    // The ring lists the first broker of every rack, then the second, and so on. A partition fills the racks in the
+    // same order, so the depth of the ring's n-th entry is the number of replicas in the emptiest rack that still has
+    // a broker after n replicas were chosen.
     let fewest_in_rack = ring[chosen.len()].depth;
     let is_candidate = |position: &usize| {
         let rack = ring[*position].rack;
@@ -147,7 +181,8 @@ fn next_candidates(ring: &[RingEntry<'_>], chosen: &[usize], limit: usize) -> Ve
     };
 
     let last = chosen[chosen.len() - 1];
-    let candidates = (last + 1..ring.len()).chain(0..last).filter(is_candidate);
+    let ring_after_last = (last + 1..ring.len()).chain(0..last);
+    let candidates = ring_after_last.filter(is_candidate);
 
     let active: Vec<usize> = candidates
         .clone()

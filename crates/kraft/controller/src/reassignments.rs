@@ -163,26 +163,10 @@ impl Controller {
         &self,
         request: &ListPartitionReassignmentsRequest<'_>,
     ) -> ControllerResult<ListPartitionReassignmentsResponse<'static>> {
-        let image_topics = self.image.topics();
-
-        let mut candidates: Vec<(&TopicImage, BTreeSet<i32>)> = Vec::new();
-        if let Some(requested) = &request.topics {
-            for listed in requested {
-                if let Some(topic) = image_topics.by_name(&listed.name) {
-                    candidates.push((topic, listed.partition_indexes.iter().copied().collect()));
-                }
-            }
-        } else {
-            // The partitions are sorted by topic.
-            for (topic, index, _) in image_topics.partitions_in(PartitionCondition::Reassigning) {
-                match candidates.last_mut() {
-                    Some((last, indexes)) if last.id() == topic.id() => {
-                        indexes.insert(index);
-                    }
-                    _ => candidates.push((topic, BTreeSet::from([index]))),
-                }
-            }
-        }
+        let candidates = match &request.topics {
+            Some(_) => self.listed_partitions(request),
+            None => self.reassigning_partitions(),
+        };
 
         let topics = candidates
             .into_iter()
@@ -192,6 +176,40 @@ impl Controller {
             error_message: None,
             ..Default::default()
         })
+    }
+
+    /// Returns the existing topics that `request` lists, each with the listed partition indexes.
+    fn listed_partitions(
+        &self,
+        request: &ListPartitionReassignmentsRequest<'_>,
+    ) -> Vec<(&TopicImage, BTreeSet<i32>)> {
+        let mut topics = Vec::new();
+        for listed in request.topics.iter().flatten() {
+            if let Some(topic) = self.image.topics().by_name(&listed.name) {
+                topics.push((topic, listed.partition_indexes.iter().copied().collect()));
+            }
+        }
+        topics
+    }
+
+    /// Returns the topics with an ongoing reassignment, each with the indexes of those partitions.
+    fn reassigning_partitions(&self) -> Vec<(&TopicImage, BTreeSet<i32>)> {
+        let mut topics: Vec<(&TopicImage, BTreeSet<i32>)> = Vec::new();
+
+        // The partitions are sorted by topic.
+        for (topic, index, _) in self
+            .image
+            .topics()
+            .partitions_in(PartitionCondition::Reassigning)
+        {
+            match topics.last_mut() {
+                Some((last, indexes)) if last.id() == topic.id() => {
+                    indexes.insert(index);
+                }
+                _ => topics.push((topic, BTreeSet::from([index]))),
+            }
+        }
+        topics
     }
 }
 

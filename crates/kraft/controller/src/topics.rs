@@ -125,7 +125,7 @@ impl Controller {
     /// Checks that a topic name is valid, is not reserved, and neither equals nor collides with that of another topic.
     fn check_new_topic_name(&self, name: &str) -> Result<(), ApiError> {
         check_topic_name(name)
-            .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
+            .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
         if name == METADATA_TOPIC {
             let reason = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
@@ -524,41 +524,43 @@ impl Controller {
         references: &[TopicReference],
     ) -> Vec<(TopicReference, Result<&TopicImage, ApiError>)> {
         let mut reference_counts: BTreeMap<&TopicReference, usize> = BTreeMap::new();
-        let mut topic_counts: BTreeMap<Uuid, usize> = BTreeMap::new();
         for reference in references {
             *reference_counts.entry(reference).or_default() += 1;
-            if let Ok(topic) = self.find_topic(reference.name.as_deref(), reference.id) {
-                *topic_counts.entry(topic.id()).or_default() += 1;
-            }
         }
+        let ambiguous_ids = self.topics_listed_repeatedly(references);
 
-        let mut resolved = Vec::new();
-        let mut rejected = BTreeSet::new();
+        let mut resolved = ResolvedTopics::default();
         for reference in references {
-            if reference_counts[reference] > 1 {
-                let is_first = rejected.insert((reference.name.as_deref(), reference.id));
-                if is_first {
-                    let reason = "The topic appears more than once in the request.";
-                    let error = ApiError::new(ErrorCode::InvalidRequest, reason);
-                    resolved.push((reference.clone(), Err(error)));
-                }
-                continue;
-            }
+            let outcome = self.find_topic(reference.name.as_deref(), reference.id);
 
-            match self.find_topic(reference.name.as_deref(), reference.id) {
-                Ok(topic) if topic_counts[&topic.id()] > 1 => {
-                    let is_first = rejected.insert((None, topic.id()));
-                    if is_first {
-                        let reason = "The request specifies the topic both by name and by ID.";
-                        let error = ApiError::new(ErrorCode::InvalidRequest, reason);
-                        resolved.push((full_reference(topic), Err(error)));
-                    }
-                }
-                outcome => resolved.push((reference.clone(), outcome)),
+            if reference_counts[reference] > 1 {
+                resolved.reject_repeated(reference);
+            } else if let Ok(topic) = outcome
+                && ambiguous_ids.contains(&topic.id())
+            {
+                resolved.reject_ambiguous(topic);
+            } else {
+                resolved.outcomes.push((reference.clone(), outcome));
             }
         }
 
-        resolved
+        resolved.outcomes
+    }
+
+    /// Returns the IDs of the topics that more than one of `references` refers to.
+    fn topics_listed_repeatedly(&self, references: &[TopicReference]) -> BTreeSet<Uuid> {
+        let mut listed = BTreeSet::new();
+        let mut repeated = BTreeSet::new();
+
+        for reference in references {
+            if let Ok(topic) = self.find_topic(reference.name.as_deref(), reference.id) {
+                let is_first = listed.insert(topic.id());
+                if !is_first {
+                    repeated.insert(topic.id());
+                }
+            }
+        }
+        repeated
     }
 
     /// Checks that a request of API version `version` may delete `topic`.
@@ -851,5 +853,37 @@ fn creation_error_result(name: &str, error: ApiError) -> CreatableTopicResult<'s
         error_code: error.code.code(),
         error_message: Some(error.message),
         ..CreatableTopicResult::default()
+    }
+}
+
+/// The topics that the references of a DeleteTopics request resolve to.
+#[derive(Default)]
+struct ResolvedTopics<'a> {
+    outcomes: Vec<(TopicReference, Result<&'a TopicImage, ApiError>)>,
+    /// The references that have already been rejected, so that each gets only one error.
+    rejected: BTreeSet<TopicReference>,
+}
+
+impl ResolvedTopics<'_> {
+    fn reject_repeated(&mut self, reference: &TopicReference) {
+        let is_first = self.rejected.insert(reference.clone());
+        if is_first {
+            let reason = "The topic appears more than once in the request.";
+            let error = ApiError::new(ErrorCode::InvalidRequest, reason);
+            self.outcomes.push((reference.clone(), Err(error)));
+        }
+    }
+
+    fn reject_ambiguous(&mut self, topic: &TopicImage) {
+        let by_id = TopicReference {
+            name: None,
+            id: topic.id(),
+        };
+        let is_first = self.rejected.insert(by_id);
+        if is_first {
+            let reason = "The request specifies the topic both by name and by ID.";
+            let error = ApiError::new(ErrorCode::InvalidRequest, reason);
+            self.outcomes.push((full_reference(topic), Err(error)));
+        }
     }
 }

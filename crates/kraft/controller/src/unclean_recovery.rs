@@ -141,6 +141,22 @@ impl PartitionRecovery {
         (LastResort::Elect(choice.leader), Some(event))
     }
 
+    /// Forgets the witnesses and reports that a partition change has invalidated.
+    fn forget_outdated(&mut self, before: &PartitionRegistration, after: &PartitionRegistration) {
+        self.witnesses.retain(|node| {
+            // A replica in another log directory may have been re-created empty.
+            let has_same_dir = after.directory_of(*node) == before.directory_of(*node);
+            has_same_dir && after.replicas.contains(node)
+        });
+
+        // A report is valid only for the leader epoch in which it was created.
+        if after.leader_epoch != before.leader_epoch {
+            self.reports.clear();
+            self.waiting_since = None;
+            self.blocker = None;
+        }
+    }
+
     /// Ends the wait for reports. Returns an event unless `blocker` is the one that was last reported.
     fn set_blocker(&mut self, blocker: RecoveryBlocker) -> Option<RecoveryEvent> {
         self.waiting_since = None;
@@ -156,14 +172,26 @@ impl PartitionRecovery {
 impl Controller {
     /// Applies a record to the image, and updates the recovery state.
     pub(crate) fn apply_and_track(&mut self, record: &MetadataRecord<'_>) {
+        // The state of a changed partition before the change.
         let mut changed_partition = None;
-        match record {
-            MetadataRecord::PartitionChange(change) => {
-                let key = (change.topic_id, change.partition_id);
-                if let Some((_, before)) = self.find_partition(key) {
-                    changed_partition = Some((key, before.clone()));
-                }
+        if let MetadataRecord::PartitionChange(change) = record {
+            let key = (change.topic_id, change.partition_id);
+            if let Some((_, before)) = self.find_partition(key) {
+                changed_partition = Some((key, before.clone()));
             }
+        }
+
+        self.track_brokers_and_configs(record);
+        self.image.apply(record, &mut MetadataChanges::default());
+
+        if let Some((key, before)) = changed_partition {
+            self.track_witnesses(key, &before);
+        }
+    }
+
+    /// Updates the recovery state for a record that concerns a broker or a config.
+    fn track_brokers_and_configs(&mut self, record: &MetadataRecord<'_>) {
+        match record {
             MetadataRecord::RegisterBroker(broker) => {
                 self.recovery.starting.insert(NodeId(broker.broker_id));
             }
@@ -180,12 +208,6 @@ impl Controller {
             }
             _ => {}
         }
-
-        self.image.apply(record, &mut MetadataChanges::default());
-
-        if let Some((key, before)) = changed_partition {
-            self.track_witnesses(key, &before);
-        }
     }
 
     fn find_partition(
@@ -196,17 +218,14 @@ impl Controller {
         Some((topic, topic.partition(index)?))
     }
 
-    /// Updates a partition's witnesses after a partition change.
+    /// Updates a partition's witnesses after a partition change. A witness is a replica that was dropped from the ISR
+    /// and the ELR while the partition could not commit, so that it had all committed records.
     fn track_witnesses(&mut self, key: (Uuid, i32), before: &PartitionRegistration) {
         let Some((topic, after)) = self.find_partition(key) else {
             return;
         };
 
-        let was_candidate = |node: &NodeId| before.isr.contains(node) || before.elr.contains(node);
-        let is_dropped = |node: &NodeId| {
-            was_candidate(node) && !after.isr.contains(node) && !after.elr.contains(node)
-        };
-        let dropped: Vec<NodeId> = after.replicas.iter().copied().filter(is_dropped).collect();
+        let dropped = dropped_candidates(before, after);
         if dropped.is_empty() && !self.recovery.partitions.contains_key(&key) {
             return;
         }
@@ -215,7 +234,7 @@ impl Controller {
         let can_commit = after.isr.len() >= min_isr;
         let has_leader = after.leader != NodeId::NONE;
         // A new leader from outside the ISR and the ELR may have a log that differs from the witnesses' logs.
-        let has_unclean_leader = has_leader && !was_candidate(&after.leader);
+        let has_unclean_leader = has_leader && !is_candidate(before, after.leader);
         // Once the partition commits records again, the witnesses no longer have all of them.
         if (has_leader && can_commit) || has_unclean_leader {
             self.recovery.partitions.remove(&key);
@@ -228,18 +247,7 @@ impl Controller {
         if !can_commit {
             recovery.witnesses.extend(dropped);
         }
-        recovery.witnesses.retain(|node| {
-            // A replica in another log directory may have been re-created empty.
-            let has_same_dir = after.directory_of(*node) == before.directory_of(*node);
-            has_same_dir && after.replicas.contains(node)
-        });
-
-        // A report is valid only for the leader epoch in which it was created.
-        if after.leader_epoch != before.leader_epoch {
-            recovery.reports.clear();
-            recovery.waiting_since = None;
-            recovery.blocker = None;
-        }
+        recovery.forget_outdated(before, &after);
     }
 
     /// Stores a broker's log reports, and returns the records that remove its damaged replicas from the ISR and ELR.
@@ -311,32 +319,28 @@ impl Controller {
     ) -> Option<PartitionChangeRecord> {
         let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
 
-        let starts_new_epoch = match report.condition {
+        let has_other_replicas = partition.replicas.len() > 1;
+        let must_leave = match report.condition {
             // A corrupt batch is patched in place, so it alone does not remove the replica (RFC 0003).
             LogCondition::Intact
             | LogCondition::Recovered
             | LogCondition::Corrupt
-            | LogCondition::Absent => return None,
-            LogCondition::Incomplete | LogCondition::Unreadable => {
-                if partition.replicas.len() <= 1 {
-                    return None;
-                }
-                false
-            }
+            | LogCondition::Absent => false,
+            LogCondition::Incomplete | LogCondition::Unreadable => has_other_replicas,
             LogCondition::NeedsRebuild => {
                 let is_current = report.leader_epoch == partition.leader_epoch;
-                if !is_current || !partition.isr.iter().copied().any(can_lead) {
-                    return None;
-                }
-                // The broker is about to discard its log. The new leader epoch makes the leader forget the replica's
-                // progress, so that it cannot add the empty replica to the ISR.
-                true
+                is_current && partition.isr.iter().copied().any(can_lead)
             }
         };
+        if !must_leave {
+            return None;
+        }
 
         let spec = PartitionChangeSpec {
             damaged: Some(node),
-            starts_new_epoch,
+            // For a rebuild, the broker is about to discard its log. The new leader epoch makes the leader forget the
+            // replica's progress, so that it cannot add the empty replica to the ISR.
+            starts_new_epoch: report.condition == LogCondition::NeedsRebuild,
             ..PartitionChangeSpec::default()
         };
         let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
@@ -381,27 +385,38 @@ impl Controller {
                 break;
             }
 
-            let key = (topic.id(), index);
-            let elect = self.election_type_for(topic);
-            let (last_resort, event) = self.advance_recovery(key, partition, elect);
-            if let Some(event) = event {
-                let name = TopicPartition::new(Arc::clone(topic.name()), index);
-                result.response.push((name, event));
-            }
-
-            let spec = PartitionChangeSpec {
-                elect,
-                last_resort,
-                ..PartitionChangeSpec::default()
-            };
-            if let Some((next, record)) = self.change_partition(topic, partition, spec)
-                && next.leader != NodeId::NONE
-            {
-                result.records.push(self.partition_record(key, record));
-            }
+            self.recover_partition(topic, index, partition, &mut result);
         }
 
         result
+    }
+
+    /// Adds the record that elects a leader for a leaderless partition, if it can have one now, and any event.
+    fn recover_partition(
+        &mut self,
+        topic: &TopicImage,
+        index: i32,
+        partition: &PartitionRegistration,
+        result: &mut ControllerResult<Vec<(TopicPartition, RecoveryEvent)>>,
+    ) {
+        let key = (topic.id(), index);
+        let elect = self.election_type_for(topic);
+        let (last_resort, event) = self.advance_recovery(key, partition, elect);
+        if let Some(event) = event {
+            let name = TopicPartition::new(Arc::clone(topic.name()), index);
+            result.response.push((name, event));
+        }
+
+        let spec = PartitionChangeSpec {
+            elect,
+            last_resort,
+            ..PartitionChangeSpec::default()
+        };
+        if let Some((next, record)) = self.change_partition(topic, partition, spec)
+            && next.leader != NodeId::NONE
+        {
+            result.records.push(self.partition_record(key, record));
+        }
     }
 
     /// Decides whether a leaderless partition gets a leader on the basis of log reports now.
@@ -529,6 +544,21 @@ impl Controller {
             Presence::Offline
         }
     }
+}
+
+/// Returns whether `node` is in the ISR or the ELR.
+fn is_candidate(partition: &PartitionRegistration, node: NodeId) -> bool {
+    partition.isr.contains(&node) || partition.elr.contains(&node)
+}
+
+/// Returns the replicas that a change has removed from both the ISR and the ELR.
+fn dropped_candidates(
+    before: &PartitionRegistration,
+    after: &PartitionRegistration,
+) -> Vec<NodeId> {
+    let mut dropped = after.replicas.clone();
+    dropped.retain(|node| is_candidate(before, *node) && !is_candidate(after, *node));
+    dropped
 }
 
 /// Elects an intact member of the ISR, or of the ELR if the ISR is empty, or decides to wait for a member's report.

@@ -27,6 +27,9 @@ pub use image::{
 };
 pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
 pub use mirrors::{MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, Mirror, MirrorLink};
-pub use names::{MIRROR_STATE_TOPIC, check_topic_name, has_collision, is_internal_topic};
+pub use names::{
+    InvalidTopicName, MIRROR_STATE_TOPIC, NameViolation, check_topic_name, has_collision,
+    is_internal_topic,
+};
 pub use snapshot::partition_record;
 pub use topics::{PartitionCondition, PartitionRegistration, TopicImage, Topics};

@@ -14,36 +14,52 @@ const INTERNAL_TOPIC_NAMES: &[&str] = &[
     MIRROR_STATE_TOPIC,
 ];
 
+/// The error for an invalid topic name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Topic name is invalid: {violation}")]
+pub struct InvalidTopicName {
+    /// The rule that the name breaks.
+    pub violation: NameViolation,
+}
+
+/// A rule that a name breaks. A variant holds the name, shortened and escaped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NameViolation {
+    /// The name is empty.
+    #[error("the empty string is not allowed")]
+    Empty,
+    /// The name is `.` or `..`.
+    #[error("'.' and '..' are not allowed")]
+    Reserved,
+    /// The name does not fit in a file name.
+    #[error("the length of '{0}' is longer than the max allowed length {MAX_TOPIC_NAME_LENGTH}")]
+    TooLong(String),
+    /// The name has a character that is not allowed.
+    #[error(
+        "'{0}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
+    )]
+    IllegalCharacter(String),
+}
+
 /// Validates a topic name.
 ///
 /// # Errors
-/// Returns a message that describes why the name is invalid.
-pub fn check_topic_name(name: &str) -> Result<(), String> {
-    if name.is_empty() {
-        return Err("Topic name is invalid: the empty string is not allowed".into());
-    }
-    if name == "." || name == ".." {
-        return Err("Topic name is invalid: '.' and '..' are not allowed".into());
-    }
-
-    if name.len() > MAX_TOPIC_NAME_LENGTH {
-        return Err(format!(
-            "Topic name is invalid: the length of '{}' is longer than the max allowed length \
-             {MAX_TOPIC_NAME_LENGTH}",
-            escape(name)
-        ));
-    }
-
+/// Returns the first rule that the name breaks.
+pub fn check_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    if !name.bytes().all(is_legal) {
-        return Err(format!(
-            "Topic name is invalid: '{}' contains one or more characters other than ASCII \
-             alphanumerics, '.', '_' and '-'",
-            escape(name)
-        ));
-    }
 
-    Ok(())
+    let violation = if name.is_empty() {
+        NameViolation::Empty
+    } else if name == "." || name == ".." {
+        NameViolation::Reserved
+    } else if name.len() > MAX_TOPIC_NAME_LENGTH {
+        NameViolation::TooLong(escape(name))
+    } else if !name.bytes().all(is_legal) {
+        NameViolation::IllegalCharacter(escape(name))
+    } else {
+        return Ok(());
+    };
+    Err(InvalidTopicName { violation })
 }
 
 /// Shortens and escapes an invalid name for an error message.

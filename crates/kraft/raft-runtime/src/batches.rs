@@ -64,36 +64,55 @@ fn batch_lengths(
     records_max: usize,
 ) -> Vec<usize> {
     let mut lengths = Vec::new();
-    let mut batch_records = 0;
-    let mut batch_bytes = BATCH_OVERHEAD;
+    let mut batch = BatchSize::EMPTY;
     let mut remaining_frames = frames;
 
     // A group is a run of records that must stay in one batch.
     for group in records.chunk_by(|_, (next, _)| !may_start_batch(next)) {
         let (group_frames, later_frames) = remaining_frames.split_at(group.len());
         remaining_frames = later_frames;
-        let group_bytes: usize = group_frames
+
+        let extended = batch.plus(group_frames);
+        let fits = extended.records <= records_max && extended.bytes <= BATCH_BYTES_MAX;
+        // A group cannot be split, so an empty batch takes it even if it exceeds the limits.
+        if fits || batch.records == 0 {
+            batch = extended;
+        } else {
+            lengths.push(batch.records);
+            batch = BatchSize::EMPTY.plus(group_frames);
+        }
+    }
+
+    if batch.records > 0 {
+        lengths.push(batch.records);
+    }
+    lengths
+}
+
+/// The size of a batch that is being filled.
+#[derive(Clone, Copy)]
+struct BatchSize {
+    records: usize,
+    bytes: usize,
+}
+
+impl BatchSize {
+    const EMPTY: Self = Self {
+        records: 0,
+        bytes: BATCH_OVERHEAD,
+    };
+
+    /// Returns the size after one record is added for each of `frames`.
+    fn plus(self, frames: &[Vec<u8>]) -> Self {
+        let added_bytes: usize = frames
             .iter()
             .map(|frame| frame.len() + RECORD_OVERHEAD_BYTES)
             .sum();
-
-        let fits = batch_records + group.len() <= records_max
-            && batch_bytes + group_bytes <= BATCH_BYTES_MAX;
-        // A group cannot be split, so an empty batch takes it even if it exceeds the limits.
-        if !fits && batch_records > 0 {
-            lengths.push(batch_records);
-            batch_records = 0;
-            batch_bytes = BATCH_OVERHEAD;
+        Self {
+            records: self.records + frames.len(),
+            bytes: self.bytes + added_bytes,
         }
-
-        batch_records += group.len();
-        batch_bytes += group_bytes;
     }
-
-    if batch_records > 0 {
-        lengths.push(batch_records);
-    }
-    lengths
 }
 
 impl LockedQuorumState {

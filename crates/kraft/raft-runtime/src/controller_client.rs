@@ -388,13 +388,10 @@ impl ControllerClient {
         let has_earlier_records = earlier
             .as_ref()
             .is_some_and(|earlier| earlier.pending.records > 0);
-        self.submit_part(
-            inner,
-            by,
-            version,
-            request,
-            earlier,
-            |image, records, progress| {
+        let inspect_and_mark =
+            |image: &MetadataImage,
+             records: &mut Vec<VersionedRecord>,
+             progress: &ResponseProgress<R::Response<'static>>| {
                 inspect(image, records)?;
 
                 // The last part of a request that changed anything marks the request as executed, for later attempts.
@@ -406,8 +403,9 @@ impl ControllerClient {
                     records.push(attempt.executed_record(R::KEY, version, &progress.response));
                 }
                 Ok(())
-            },
-        )
+            };
+
+        self.submit_part(inner, by, version, request, earlier, inspect_and_mark)
     }
 
     /// Completes a request with an earlier attempt's response. That attempt's records may still be uncommitted, so the

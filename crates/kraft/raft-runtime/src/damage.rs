@@ -54,7 +54,8 @@ impl MetadataQuorum {
             || self.damage.offset.lock().is_some()
     }
 
-    /// Reads intact batches, starting with the one that has `offset`. Returns `None` if that batch is damaged.
+    /// Reads intact batches, starting with the one that has `offset`. If that batch is damaged, reports the damage and
+    /// returns `None`.
     pub(crate) fn read_batches(
         &self,
         inner: &mut LockedQuorumState,
@@ -66,24 +67,15 @@ impl MetadataQuorum {
             return Ok(Some(Vec::new()));
         }
 
-        // `true` returns the first batch even if it exceeds the limit. Otherwise the replica could never get past it.
-        let read = match inner.log.read(offset, end, FETCH_BYTES_MAX, true) {
-            Ok(slice) => inner.log.read_slice(&slice).map_err(ReadError::Disk),
-            Err(error) => Err(error),
-        };
-        let reason = match read {
-            Ok(mut bytes) => {
-                bytes.truncate(intact_bytes(&bytes, offset, inner.quorum.log_epochs()));
-                if !bytes.is_empty() {
-                    return Ok(Some(bytes));
-                }
-                "a batch is corrupt or missing".to_owned()
-            }
+        let reason = match read_intact_batches(inner, offset, end) {
+            Ok(bytes) if !bytes.is_empty() => return Ok(Some(bytes)),
+            Ok(_) => "a batch is corrupt or missing".to_owned(),
             Err(error) => error.to_string(),
         };
 
         // Only a closed segment can be deleted once the snapshot covers it.
-        if self.damage.offset.lock().is_none() {
+        let is_first_damage = self.damage.offset.lock().is_none();
+        if is_first_damage {
             inner.log.roll()?;
         }
         self.report_damage(offset, &reason);
@@ -108,6 +100,7 @@ impl MetadataQuorum {
         }
     }
 
+    /// Reads the whole snapshot `id`, and fails if it is corrupt or incomplete.
     fn verify_snapshot(
         &self,
         id: SnapshotId,
@@ -147,6 +140,23 @@ impl MetadataQuorum {
 
         self.request_resignation();
     }
+}
+
+/// Reads the batches from `offset` to at most `end`, up to the first that is damaged.
+fn read_intact_batches(
+    inner: &mut LockedQuorumState,
+    offset: Offset,
+    end: Offset,
+) -> Result<Vec<u8>, ReadError> {
+    // The replica could otherwise never get past a batch that exceeds the limit.
+    let at_least_one_batch = true;
+    let slice = inner
+        .log
+        .read(offset, end, FETCH_BYTES_MAX, at_least_one_batch)?;
+    let mut bytes = inner.log.read_slice(&slice).map_err(ReadError::Disk)?;
+
+    bytes.truncate(intact_bytes(&bytes, offset, inner.quorum.log_epochs()));
+    Ok(bytes)
 }
 
 /// Returns the length of the intact, consecutive batches at the start of `bytes`. The first must have `offset`.

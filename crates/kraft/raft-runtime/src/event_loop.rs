@@ -10,8 +10,8 @@ use crate::executed_requests::ExecutedRequests;
 use crate::local_state::{QUORUM_STATE_FILE, mark_caught_up};
 use crate::publisher::CommittedEntries;
 use crate::recovery::recoveries_before;
-use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, SnapshotLoader};
-use crate::wire::{self, DecodedResponse, LeaderAddress, ResponseKind};
+use crate::snapshot_file::{InvalidSnapshot, LoadedSnapshot, PartialSnapshotFile, SnapshotLoader};
+use crate::wire::{self, ChunkError, DecodedResponse, LeaderAddress, ResponseKind};
 use log_dirs::DiskWriter;
 use metadata::{MetadataImage, MetadataProvenance};
 use network::{PeerAddress, PeerError, ProgressCallback};
@@ -184,6 +184,7 @@ impl MetadataQuorum {
         })
     }
 
+    /// Handles the queued events and any expired Raft timer, and starts a commit. Returns the time of the next timer.
     fn try_process_events(&self) -> Result<Option<MonotonicTime>, DiskError> {
         self.handle_queued_events()?;
 
@@ -392,6 +393,7 @@ impl MetadataQuorum {
         Ok(())
     }
 
+    /// Executes one action of the Raft state machine. `last_read` caches the log read of the previous fetch response.
     fn execute_output(
         &self,
         inner: &mut LockedQuorumState,
@@ -505,6 +507,7 @@ impl MetadataQuorum {
         Ok(Some(records))
     }
 
+    /// Publishes the quorum's status. If the leader has changed, also wakes up those who wait for one.
     fn update_status(&self, inner: &mut LockedQuorumState) {
         *self.committed_position.lock() = inner.quorum.committed_position();
 
@@ -678,8 +681,7 @@ impl MetadataQuorum {
         position: usize,
     ) {
         let Some(address) = inner.nodes.address(from) else {
-            let error = "the leader's address is unknown".to_owned();
-            return self.queue_snapshot_chunk(from, snapshot, Err(error));
+            return self.queue_snapshot_chunk(from, snapshot, Err(ChunkError::UnknownAddress));
         };
 
         let mut outbound =
@@ -693,7 +695,7 @@ impl MetadataQuorum {
             };
             let chunk = match outcome {
                 Ok(body) => wire::SnapshotChunk::from_response_body(&body),
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(ChunkError::Transport(error)),
             };
             quorum.queue_snapshot_chunk(from, snapshot, chunk);
         };
@@ -707,7 +709,7 @@ impl MetadataQuorum {
         &self,
         from: NodeId,
         snapshot: SnapshotId,
-        chunk: Result<wire::SnapshotChunk, String>,
+        chunk: Result<wire::SnapshotChunk, ChunkError>,
     ) {
         if let Err(error) = &chunk {
             tracing::warn!(
@@ -784,7 +786,11 @@ impl MetadataQuorum {
         }
     }
 
-    fn reject_snapshot(&self, snapshot: SnapshotId, error: &str) -> Result<(), DiskError> {
+    fn reject_snapshot(
+        &self,
+        snapshot: SnapshotId,
+        error: &InvalidSnapshot,
+    ) -> Result<(), DiskError> {
         tracing::error!(snapshot = snapshot.file_name(), %error, "failed to read the leader's snapshot");
         self.fail_snapshot_download()
     }
@@ -801,19 +807,7 @@ impl MetadataQuorum {
         snapshot: SnapshotId,
         chunk: &wire::SnapshotChunk,
     ) -> Result<Option<SnapshotDownload>, DiskError> {
-        let is_too_large = chunk.size > SNAPSHOT_BYTES_MAX;
-        self.deps
-            .metrics
-            .limits
-            .record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
-        // After an empty chunk, the download would request the same position forever.
-        if is_too_large || chunk.bytes.is_empty() {
-            return Ok(None);
-        }
-
-        let space_budget = &self.deps.log_dir.space_budget;
-        let missing_bytes = chunk.size.saturating_sub(chunk.position) as u64;
-        if !space_budget.has_space(DiskWriter::MetadataSnapshot, missing_bytes) {
+        if !self.admits_chunk(chunk) {
             return Ok(None);
         }
 
@@ -829,8 +823,28 @@ impl MetadataQuorum {
         };
 
         download.file.append(&chunk.bytes)?;
-        space_budget.record_write(chunk.bytes.len() as u64);
+        self.deps
+            .log_dir
+            .space_budget
+            .record_write(chunk.bytes.len() as u64);
         Ok(Some(download))
+    }
+
+    /// Returns whether a chunk advances the download of a snapshot that fits in memory and on the disk.
+    fn admits_chunk(&self, chunk: &wire::SnapshotChunk) -> bool {
+        let is_too_large = chunk.size > SNAPSHOT_BYTES_MAX;
+        self.deps
+            .metrics
+            .limits
+            .record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
+        // After an empty chunk, the download would request the same position forever.
+        if is_too_large || chunk.bytes.is_empty() {
+            return false;
+        }
+
+        let space_budget = &self.deps.log_dir.space_budget;
+        let missing_bytes = chunk.size.saturating_sub(chunk.position) as u64;
+        space_budget.has_space(DiskWriter::MetadataSnapshot, missing_bytes)
     }
 
     /// Replaces the log with a snapshot from the leader. The file gets its name under the quorum lock, because
@@ -911,13 +925,25 @@ fn respond_to_request(
     }
 }
 
+/// The reason why batches from the leader cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error(transparent)]
+    Batch(#[from] record::BatchError),
+    #[error("failed to decode the record at offset {offset}: {error}")]
+    Record {
+        offset: Offset,
+        error: protocol::wire::DecodeError,
+    },
+}
+
 /// Decodes the metadata records in batches fetched from the leader.
-fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, String> {
+fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, EntryError> {
     let mut entries = Vec::new();
     let mut scratch = Vec::new();
 
     for batch in Batches::new(bytes) {
-        let batch = batch.map_err(|error| error.to_string())?;
+        let batch = batch?;
         if !batch.header.is_control() {
             decode_batch_entries(&batch, &mut scratch, &mut entries)?;
         }
@@ -930,16 +956,12 @@ fn decode_batch_entries(
     batch: &BatchView<'_>,
     scratch: &mut Vec<u8>,
     entries: &mut Vec<MetadataLogEntry>,
-) -> Result<(), String> {
-    let records = batch
-        .records(scratch, MAX_DECOMPRESSED_BYTES)
-        .map_err(|error| error.to_string())?;
-
-    for record in records {
-        let record = record.map_err(|error| error.to_string())?;
+) -> Result<(), EntryError> {
+    for record in batch.records(scratch, MAX_DECOMPRESSED_BYTES)? {
+        let record = record?;
         let offset = record.offset;
         let (decoded, _) = MetadataRecord::decode_frame(record.value.unwrap_or_default())
-            .map_err(|error| format!("failed to decode the record at offset {offset}: {error}"))?;
+            .map_err(|error| EntryError::Record { offset, error })?;
 
         let provenance = MetadataProvenance {
             offset,

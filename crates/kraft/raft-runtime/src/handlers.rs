@@ -391,14 +391,14 @@ impl MetadataQuorum {
         let bytes_max = usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(MAX_SNAPSHOT_CHUNK_BYTES);
-        let (size, bytes) =
-            match self.read_snapshot_chunk(snapshot_id, requested.position, bytes_max) {
-                Ok(chunk) => chunk,
-                Err(error) => {
-                    partition.error_code = error.code();
-                    return partition;
-                }
-            };
+        let chunk = self.read_snapshot_chunk(snapshot_id, requested.position, bytes_max);
+        let (size, bytes) = match chunk {
+            Ok(chunk) => chunk,
+            Err(error) => {
+                partition.error_code = error.code();
+                return partition;
+            }
+        };
 
         // A voter sends no other fetch until it has the whole snapshot, so this one counts as contact with the leader.
         if requested.current_leader_epoch == status.epoch.0 {
@@ -599,6 +599,7 @@ struct FetchContext {
 }
 
 impl FetchContext {
+    /// Converts the Raft response to a Fetch response, with as many of `records` as the request allows.
     fn response(
         &self,
         response: &raft::FetchResponse,
@@ -625,6 +626,7 @@ impl FetchContext {
         }
     }
 
+    /// Converts the Raft response to the metadata partition's part of a Fetch response.
     fn partition(
         &self,
         response: &raft::FetchResponse,

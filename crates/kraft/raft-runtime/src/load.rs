@@ -76,6 +76,7 @@ struct StoredLog {
     replay: LogReplay,
 }
 
+/// Loads the newest snapshot, opens the log, aligns it with the snapshot, and replays the records after it.
 fn read_stored_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
@@ -143,27 +144,10 @@ fn read_or_replace_log(
         Err(LoadError::Damaged(error)) => error,
     };
 
+    check_log_is_replaceable(disk.as_ref(), config, dir_state, &damage)?;
+
     let root = &config.metadata_log_dir;
     let dir = root.join(METADATA_DIR);
-    if !has_other_controllers(config) {
-        let reason = format!(
-            "{damage}. No other controller is configured that could repair it. `thalweg storage recover-metadata \
-             --dry-run` shows what is left; a broker may have a complete copy"
-        );
-        return Err(LogError::malformed(dir, reason));
-    }
-
-    let voters = readable_voters(disk.as_ref(), config, dir_state.directory_id)?;
-    if is_needed_for_elections(&voters, NodeId(config.node_id), dir_state.directory_id) {
-        let reason = format!(
-            "{damage}. The readable metadata shows a dynamic quorum of at most two voters, which cannot elect a \
-             leader without this log. If the other controllers do have a leader, move this directory out of the log \
-             directory and start the node again. Otherwise, compare the copies of all nodes with `thalweg storage \
-             recover-metadata --dry-run`"
-        );
-        return Err(LogError::malformed(dir, reason));
-    }
-
     // The marker goes first, so that a crash cannot leave this node voting freely with an emptied log.
     mark_catching_up(disk.as_ref(), &dir)?;
     let old_files = set_log_aside(disk.as_ref(), root, DAMAGED_PREFIX, None)?;
@@ -176,6 +160,35 @@ fn read_or_replace_log(
     read_stored_log(disk, config, &emptied, progress).map_err(|error| match error {
         LoadError::Damaged(error) | LoadError::Other(error) => error,
     })
+}
+
+/// Fails, with advice for the operator, unless the other controllers can elect a leader that replaces the damaged log.
+fn check_log_is_replaceable(
+    disk: &dyn Disk,
+    config: &NodeConfig,
+    dir_state: &MetadataDirState,
+    damage: &LogError,
+) -> Result<(), LogError> {
+    let dir = config.metadata_log_dir.join(METADATA_DIR);
+    if !has_other_controllers(config) {
+        let reason = format!(
+            "{damage}. No other controller is configured that could repair it. `thalweg storage recover-metadata \
+             --dry-run` shows what is left; a broker may have a complete copy"
+        );
+        return Err(LogError::malformed(dir, reason));
+    }
+
+    let voters = readable_voters(disk, config, dir_state.directory_id)?;
+    if is_needed_for_elections(&voters, NodeId(config.node_id), dir_state.directory_id) {
+        let reason = format!(
+            "{damage}. The readable metadata shows a dynamic quorum of at most two voters, which cannot elect a \
+             leader without this log. If the other controllers do have a leader, move this directory out of the log \
+             directory and start the node again. Otherwise, compare the copies of all nodes with `thalweg storage \
+             recover-metadata --dry-run`"
+        );
+        return Err(LogError::malformed(dir, reason));
+    }
+    Ok(())
 }
 
 /// Returns whether the configuration names a controller besides this node. A damaged log cannot be asked.
@@ -204,11 +217,15 @@ fn restrict_votes(
     dir: &Path,
     is_new_voter: bool,
 ) -> Result<(), DiskError> {
-    if !is_catching_up(disk, dir)? {
-        let may_lack_records = is_new_voter || !quorum.has_committed_records();
-        if !may_lack_records || quorum.is_sole_voter() {
-            return Ok(());
-        }
+    let is_marked = is_catching_up(disk, dir)?;
+    let may_lack_records = is_new_voter || !quorum.has_committed_records();
+    // A sole voter has no other node to catch up from.
+    let must_start = may_lack_records && !quorum.is_sole_voter();
+    if !is_marked && !must_start {
+        return Ok(());
+    }
+
+    if !is_marked {
         mark_catching_up(disk, dir)?;
     }
 
@@ -237,42 +254,30 @@ pub fn load(
     let dir = config.metadata_log_dir.join(METADATA_DIR);
     disk.create_dir(&dir)
         .map_err(DiskError::context("create", &dir))?;
-    let StoredLog {
-        bootstrap,
-        mut settings,
-        newest,
-        image,
-        log,
-        replay,
-    } = read_or_replace_log(disk, config, dir_state, progress)?;
+    let mut stored = read_or_replace_log(disk, config, dir_state, progress)?;
 
-    if settings.auto_join {
+    // A voter that has joined once and was removed later must not join again.
+    if stored.settings.auto_join {
         let joined = dir.join(super::AUTO_JOINED_MARKER_FILE);
-        settings.auto_join = read_file(disk.as_ref(), &joined)?.is_none();
+        stored.settings.auto_join = read_file(disk.as_ref(), &joined)?.is_none();
     }
 
-    let log_start = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
-    let epochs = log_epochs(&log, log_start);
+    let log_start = epoch_before_log_start(disk.as_ref(), &dir, &stored.log, stored.newest)?;
+    let epochs = log_epochs(&stored.log, log_start);
     let committed = load_position(disk.as_ref(), config, &dir_state.cluster_id);
 
     let node = NodeId(config.node_id);
-    let voters = replay.voters.latest();
+    let voters = stored.replay.voters.latest();
     let is_voter = voters.contains_replica(node, dir_state.directory_id);
     let nodes = address_book(config, dir_state, voters);
 
-    let stored_state = read_election_state(disk.as_ref(), &dir)?;
-    let has_empty_log = log.log_end() == Offset::ZERO;
-    // This may be a new cluster, but it looks the same as a replaced disk whose votes and records are lost.
-    let is_new_voter =
-        is_voter && has_empty_log && !matches!(stored_state, StoredElectionState::Intact(_));
-    let mut state = election_state(stored_state, epochs.last_epoch_end().epoch, is_voter, &dir);
-
-    // Keep the stored voters for `check_quorum_config`, which looks for voters that the configuration has added.
-    let configured_voters = settings.voters.voters.keys().copied().collect();
-    let last_static_voters = std::mem::replace(&mut state.static_voters, configured_voters);
-
-    let mut quorum = Quorum::new(settings, state, epochs, replay.voters);
-    if let Some(newest) = newest {
+    let RestoredElection {
+        state,
+        is_new_voter,
+        last_static_voters,
+    } = restore_election(disk.as_ref(), &dir, &stored, &epochs, is_voter)?;
+    let mut quorum = Quorum::new(stored.settings, state, epochs, stored.replay.voters);
+    if let Some(newest) = stored.newest {
         quorum.on_snapshot_created(newest, None);
     }
     quorum.restore_committed_position(committed);
@@ -285,14 +290,49 @@ pub fn load(
         disk: Arc::clone(disk),
         quorum,
         nodes,
-        bytes_since_snapshot: log.size_bytes(),
-        log,
+        bytes_since_snapshot: stored.log.size_bytes(),
+        log: stored.log,
         controller,
-        image,
-        uncommitted_records: replay.uncommitted_records,
-        bootstrap,
+        image: stored.image,
+        uncommitted_records: stored.replay.uncommitted_records,
+        bootstrap: stored.bootstrap,
         last_static_voters,
         dir,
+    })
+}
+
+/// What `quorum-state` shows at startup.
+struct RestoredElection {
+    /// The state to start with. Its static voters are the configured ones.
+    state: ElectionState,
+    /// Whether this node is a voter that has never used its metadata directory.
+    is_new_voter: bool,
+    /// The stored voters, for `check_quorum_config`, which looks for voters that the configuration has added.
+    last_static_voters: Vec<NodeId>,
+}
+
+/// Reads the election state in `dir`, and rebuilds it if it is lost.
+fn restore_election(
+    disk: &dyn Disk,
+    dir: &Path,
+    stored: &StoredLog,
+    epochs: &LogEpochs,
+    is_voter: bool,
+) -> Result<RestoredElection, LogError> {
+    let stored_state = read_election_state(disk, dir)?;
+    let has_empty_log = stored.log.log_end() == Offset::ZERO;
+    // This may be a new cluster, but it looks the same as a replaced disk whose votes and records are lost.
+    let is_new_voter =
+        is_voter && has_empty_log && !matches!(stored_state, StoredElectionState::Intact(_));
+
+    let mut state = election_state(stored_state, epochs.last_epoch_end().epoch, is_voter, dir);
+    let configured_voters = stored.settings.voters.voters.keys().copied().collect();
+    let last_static_voters = std::mem::replace(&mut state.static_voters, configured_voters);
+
+    Ok(RestoredElection {
+        state,
+        is_new_voter,
+        last_static_voters,
     })
 }
 

@@ -16,7 +16,7 @@ use crate::salvage::{read_newest_intact_snapshot, replay_segments};
 use crate::settings::raft_settings;
 use crate::snapshot_file::{PartialSnapshotFile, snapshot_chunks};
 use config::NodeConfig;
-use controller::MAX_METADATA_RECOVERIES;
+use controller::{MAX_METADATA_RECOVERIES, VersionedRecord};
 use metadata::{MetadataChanges, MetadataImage};
 use partition_log::{Disk, DiskError, LogError, MetaProperties};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
@@ -109,19 +109,7 @@ impl MetadataCopy {
             Err(LoadError::Other(error)) => return Err(error),
         }
 
-        let mut image = snapshot.image;
-        let mut changes = MetadataChanges::default();
-        for (_, record) in &replay.uncommitted_records {
-            image.apply(record, &mut changes);
-        }
-        // The log may end inside a metadata transaction, which would hold back every record that is applied later.
-        image.apply(&AbortTransactionRecord::default().into(), &mut changes);
-        // If the cluster's first records never reached this copy, start from those that `format` wrote.
-        if image.metadata_version().is_none() {
-            for (record, _) in &bootstrap.records {
-                image.apply(record, &mut changes);
-            }
-        }
+        let image = replayed_image(snapshot.image, &replay, &bootstrap.records);
 
         let committed_position = load_position(disk, config, &meta.cluster_id);
         // The recovered epoch must exceed every epoch that this node has seen, and each source may be out of date.
@@ -186,17 +174,17 @@ impl MetadataCopy {
         }
         file.commit()?;
 
-        let state = ElectionState {
-            epoch: id.epoch,
-            ..ElectionState::unattached(vec![self.local_voter.node])
-        };
         let version = match voters {
             Some(_) => QuorumStateVersion::Dynamic,
             None => QuorumStateVersion::Static,
         };
-        let path = dir.join(QUORUM_STATE_FILE);
-        disk.replace_atomically(&path, state.to_json(version).as_bytes())
-            .map_err(DiskError::context("write", &path))?;
+        write_sole_voter_state(
+            disk.as_ref(),
+            &dir,
+            self.local_voter.node,
+            id.epoch,
+            version,
+        )?;
         // This copy now defines what is committed, and there is no other voter to catch up from.
         mark_caught_up(disk.as_ref(), &dir)?;
 
@@ -276,4 +264,44 @@ fn list_damaged_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, DiskEr
 
     paths.sort_unstable();
     Ok(paths)
+}
+
+/// Returns a snapshot's `image` after the records of `replay`.
+fn replayed_image(
+    mut image: MetadataImage,
+    replay: &LogReplay,
+    bootstrap: &[VersionedRecord],
+) -> MetadataImage {
+    let mut changes = MetadataChanges::default();
+    for (_, record) in &replay.uncommitted_records {
+        image.apply(record, &mut changes);
+    }
+
+    // The log may end inside a metadata transaction, which would hold back every record that is applied later.
+    image.apply(&AbortTransactionRecord::default().into(), &mut changes);
+
+    // If the cluster's first records never reached this copy, start from those that `format` wrote.
+    if image.metadata_version().is_none() {
+        for (record, _) in bootstrap {
+            image.apply(record, &mut changes);
+        }
+    }
+    image
+}
+
+/// Replaces `quorum-state` in `dir` with that of the only voter, `node`, before any election in `epoch`.
+fn write_sole_voter_state(
+    disk: &dyn Disk,
+    dir: &Path,
+    node: NodeId,
+    epoch: LeaderEpoch,
+    version: QuorumStateVersion,
+) -> Result<(), DiskError> {
+    let state = ElectionState {
+        epoch,
+        ..ElectionState::unattached(vec![node])
+    };
+    let path = dir.join(QUORUM_STATE_FILE);
+    disk.replace_atomically(&path, state.to_json(version).as_bytes())
+        .map_err(DiskError::context("write", &path))
 }

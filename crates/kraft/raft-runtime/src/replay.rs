@@ -49,7 +49,8 @@ impl From<DiskError> for LoadError {
     }
 }
 
-/// Loads a snapshot. One that has valid checksums and cannot be decoded is not damaged.
+/// Loads a snapshot. A malformed one counts as damaged only if its checksums or framing are wrong. One that merely has
+/// a record that cannot be decoded does not.
 pub(crate) fn load_checked_snapshot(
     disk: &dyn Disk,
     dir: &Path,
@@ -105,8 +106,8 @@ impl LogReplay {
     pub(crate) fn run(&mut self, log: &mut Log, dir: &Path) -> Result<(), LoadError> {
         while self.next_offset < log.log_end() {
             let offset = self.next_offset;
-            // `true` returns the first batch even if it exceeds `READ_BYTES`.
-            let slice = match log.read(offset, log.log_end(), READ_BYTES, true) {
+            let at_least_one_batch = true;
+            let slice = match log.read(offset, log.log_end(), READ_BYTES, at_least_one_batch) {
                 Ok(slice) => slice,
                 Err(ReadError::Disk(error)) => return Err(error.into()),
                 Err(error) => return Err(damaged(dir, error)),
@@ -151,6 +152,7 @@ impl LogReplay {
         Ok(())
     }
 
+    /// Applies the control records of `batch` to the voters, and queues its metadata records as uncommitted.
     fn apply_records(&mut self, batch: &BatchView<'_>, dir: &Path) -> Result<(), LogError> {
         let mut scratch = Vec::new();
         let records = batch

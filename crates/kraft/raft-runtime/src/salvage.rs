@@ -10,8 +10,8 @@ use config::NodeConfig;
 use partition_log::{Disk, DiskError, LogError, parse_file_name};
 use raft::{EpochEnd, VoterSet};
 use record::Batches;
-use std::path::Path;
-use types::Uuid;
+use std::path::{Path, PathBuf};
+use types::{Offset, Uuid};
 
 /// Returns the voters as of the first damage in the node's metadata, without changing any file.
 pub(crate) fn readable_voters(
@@ -60,20 +60,7 @@ pub(crate) fn replay_segments(
     replay: &mut LogReplay,
     position: &mut EpochEnd,
 ) -> Result<(), LoadError> {
-    let names = disk
-        .list_names(dir)
-        .map_err(DiskError::context("list", dir))?;
-    let mut segments = Vec::new();
-    for (name, _) in names {
-        if let Some((base_offset, "log")) = parse_file_name(&name) {
-            segments.push((base_offset, dir.join(&name)));
-        }
-    }
-    segments.sort_unstable();
-
-    // Damage in a segment that the snapshot covers does not matter.
-    let first_needed = segments.partition_point(|(base_offset, _)| *base_offset <= position.end);
-    for (_, path) in &segments[first_needed.saturating_sub(1)..] {
+    for path in &segments_from(disk, dir, position.end)? {
         let bytes = disk.read(path).map_err(DiskError::context("read", path))?;
         for batch in Batches::new(&bytes.unwrap_or_default()) {
             let batch = batch.map_err(|error| damaged(path, error))?;
@@ -96,4 +83,23 @@ pub(crate) fn replay_segments(
     }
 
     Ok(())
+}
+
+/// Returns the paths of the segment that contains `offset` and of the later ones, in order. Damage in an earlier
+/// segment does not matter.
+fn segments_from(disk: &dyn Disk, dir: &Path, offset: Offset) -> Result<Vec<PathBuf>, DiskError> {
+    let names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
+    let mut segments = Vec::new();
+    for (name, _) in names {
+        if let Some((base_offset, "log")) = parse_file_name(&name) {
+            segments.push((base_offset, dir.join(&name)));
+        }
+    }
+    segments.sort_unstable();
+
+    let first_after = segments.partition_point(|(base_offset, _)| *base_offset <= offset);
+    let needed = segments.into_iter().skip(first_after.saturating_sub(1));
+    Ok(needed.map(|(_, path)| path).collect())
 }

@@ -162,7 +162,16 @@ pub(crate) struct LoadedSnapshot {
     pub(crate) voters: Option<VoterSet>,
 }
 
-/// Builds an image from the chunks of a snapshot. Its methods fail with the reason why the snapshot is invalid.
+/// The reason why a snapshot cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSnapshot {
+    #[error(transparent)]
+    Structure(#[from] raft::SnapshotError),
+    #[error(transparent)]
+    Record(#[from] protocol::wire::DecodeError),
+}
+
+/// Builds an image from the chunks of a snapshot.
 #[derive(Default)]
 pub(crate) struct SnapshotLoader {
     reader: SnapshotReader,
@@ -170,21 +179,18 @@ pub(crate) struct SnapshotLoader {
 }
 
 impl SnapshotLoader {
-    pub(crate) fn apply_chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
-        self.reader
-            .read_chunk(chunk)
-            .map_err(|error| error.to_string())?;
+    pub(crate) fn apply_chunk(&mut self, chunk: &[u8]) -> Result<(), InvalidSnapshot> {
+        self.reader.read_chunk(chunk)?;
         for frame in std::mem::take(&mut self.reader.frames) {
-            let (record, _) =
-                MetadataRecord::decode_frame(&frame).map_err(|error| error.to_string())?;
+            let (record, _) = MetadataRecord::decode_frame(&frame)?;
             self.image.apply(&record, &mut MetadataChanges::default());
         }
         Ok(())
     }
 
-    pub(crate) fn finish(self, id: SnapshotId) -> Result<LoadedSnapshot, String> {
+    pub(crate) fn finish(self, id: SnapshotId) -> Result<LoadedSnapshot, InvalidSnapshot> {
         let Self { reader, mut image } = self;
-        reader.check_complete().map_err(|error| error.to_string())?;
+        reader.check_complete()?;
 
         image.set_provenance(MetadataProvenance {
             offset: Offset(id.end_offset.0 - 1),

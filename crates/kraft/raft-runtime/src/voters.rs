@@ -237,17 +237,7 @@ impl MetadataQuorum {
         let deadline = Instant::now() + timeout;
 
         loop {
-            let response =
-                self.enqueue_request(NodeId::NONE, Request::ChangeVoters(change.clone()));
-            let outcome = match tokio::time::timeout_at(deadline, response).await {
-                Ok(Ok(Response::ChangeVoters(outcome))) => outcome,
-                Ok(_) => VoterChangeOutcome::NotLeader,
-                Err(_) => {
-                    let reason = "the voter change was written but is not yet replicated to a majority; it may still take \
-                         effect";
-                    return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
-                }
-            };
+            let outcome = self.try_change_voters(change, deadline).await?;
             if outcome == VoterChangeOutcome::Done {
                 return Ok(());
             }
@@ -262,6 +252,25 @@ impl MetadataQuorum {
             }
 
             tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// Submits a voter change once. Fails if its outcome is still unknown at `deadline`.
+    async fn try_change_voters(
+        &self,
+        change: &VoterChange,
+        deadline: Instant,
+    ) -> Result<VoterChangeOutcome, ApiError> {
+        let response = self.enqueue_request(NodeId::NONE, Request::ChangeVoters(change.clone()));
+        let Ok(response) = tokio::time::timeout_at(deadline, response).await else {
+            let reason = "the voter change was written but is not yet replicated to a majority; it may still take \
+                          effect";
+            return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
+        };
+
+        match response {
+            Ok(Response::ChangeVoters(outcome)) => Ok(outcome),
+            _ => Ok(VoterChangeOutcome::NotLeader),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! and the leader from a response; the error codes are for operators and other implementations.
 
 use crate::nodes::NodeAddressBook;
-use network::{PeerAddress, PeerRequest};
+use network::{PeerAddress, PeerError, PeerRequest};
 use protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use protocol::messages::begin_quorum_epoch_request::{self as begin, BeginQuorumEpochRequest};
@@ -566,34 +566,45 @@ pub(crate) struct SnapshotChunk {
     pub(crate) bytes: Vec<u8>,
 }
 
-impl SnapshotChunk {
-    /// Decodes a FetchSnapshot response body. If it has no chunk, returns the reason.
-    pub(crate) fn from_response_body(body: &[u8]) -> Result<SnapshotChunk, String> {
-        let malformed = || "the response is malformed".to_owned();
+/// The reason why a FetchSnapshot request has yielded no chunk.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChunkError {
+    #[error("the leader's address is unknown")]
+    UnknownAddress,
+    #[error(transparent)]
+    Transport(PeerError),
+    #[error("the response is malformed")]
+    Malformed,
+    #[error("the leader returned {}", .0.name())]
+    Rejected(ErrorCode),
+}
 
+impl SnapshotChunk {
+    /// Decodes a FetchSnapshot response body.
+    pub(crate) fn from_response_body(body: &[u8]) -> Result<SnapshotChunk, ChunkError> {
         let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION)
-            .map_err(|_| malformed())?;
+            .map_err(|_| ChunkError::Malformed)?;
         check_error_code(response.error_code)?;
 
         let mut partitions = response
             .topics
             .into_iter()
             .flat_map(|topic| topic.partitions);
-        let partition = partitions.next().ok_or_else(malformed)?;
+        let partition = partitions.next().ok_or(ChunkError::Malformed)?;
         check_error_code(partition.error_code)?;
 
         Ok(SnapshotChunk {
-            size: usize::try_from(partition.size).map_err(|_| malformed())?,
-            position: usize::try_from(partition.position).map_err(|_| malformed())?,
+            size: usize::try_from(partition.size).map_err(|_| ChunkError::Malformed)?,
+            position: usize::try_from(partition.position).map_err(|_| ChunkError::Malformed)?,
             bytes: into_bytes(partition.unaligned_records),
         })
     }
 }
 
-fn check_error_code(code: i16) -> Result<(), String> {
+fn check_error_code(code: i16) -> Result<(), ChunkError> {
     match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
-        error => Err(format!("the leader returned {}", error.name())),
+        error => Err(ChunkError::Rejected(error)),
     }
 }
 

@@ -190,7 +190,7 @@ pub(crate) async fn plan_reassignment(Caller { ctx, .. }: Caller, query: Query) 
     let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
     let moves = match query.get_parsed::<i32>("drain")? {
         Some(broker) => {
-            plan_drain(&cluster, broker).map_err(|reason| HttpError::new(422, reason))?
+            plan_drain(&cluster, broker).map_err(|error| HttpError::new(422, error.to_string()))?
         }
         None => plan_balance(&cluster),
     };

@@ -62,7 +62,7 @@ impl LoadReporter {
             && is_enabled(&broker.context)
     }
 
-    /// Sends a report if one is due. Returns the delay until the next call.
+    /// If a report is due, relieves a nearly full disk and sends the report. Returns the delay until the next call.
     pub(super) fn tick(&mut self, broker: &Arc<Broker>) -> Duration {
         self.requests.poll_all();
         if !Self::is_needed(broker) {
@@ -81,25 +81,40 @@ impl LoadReporter {
         self.last_sent_at = Some(now);
 
         let dirs = MeasuredDirs::measure(broker);
+        self.relieve_disks(broker, &dirs, now, &settings);
+        self.send_in_background(broker, &dirs);
+        BUSY_TICK_INTERVAL
+    }
+
+    /// Starts a move between this broker's disks if one is needed, and the previous one has freed its space.
+    fn relieve_disks(
+        &mut self,
+        broker: &Broker,
+        dirs: &MeasuredDirs,
+        now: MonotonicTime,
+        settings: &BalancerSettings,
+    ) {
         let partitions = &broker.replica_manager.partitions;
         if now >= self.next_move_at && !partitions.has_pending_moves() {
             dirs.start_relieving_move(broker);
         }
+
         // A move frees its space only after the deletion delay. A plan before that would move too much.
         if partitions.has_pending_moves() {
             self.next_move_at = settings.space_freed_at(now);
         }
+    }
 
+    fn send_in_background(&mut self, broker: &Arc<Broker>, dirs: &MeasuredDirs) {
         let epoch = BrokerEpoch(broker.context.epoch.load(Ordering::Acquire));
         let report = dirs.load_report(broker);
+
         let broker = Arc::clone(broker);
         let in_flight = Arc::clone(&self.in_flight);
         self.requests.add(async move {
             send_report(&broker.context, epoch, report).await;
             drop(in_flight);
         });
-
-        BUSY_TICK_INTERVAL
     }
 }
 
@@ -249,6 +264,7 @@ impl BalancerTask {
         } else {
             None
         };
+        // A balancer's state is valid for one term as the active controller.
         if epoch != self.epoch {
             *self = Self {
                 epoch,
@@ -293,7 +309,9 @@ impl BalancerTask {
             return Ok(());
         };
 
-        // The controller's image includes the uncommitted changes of the last step. Cloning it copies no partition.
+        // `try_append` only lends the controller here, and does not run the closure if the quorum is busy or not led by
+        // this node. The controller's image includes the uncommitted changes of the last step. Cloning it copies no
+        // partition.
         let mut input = None;
         context.quorum.try_append(|controller| {
             input = Some((controller.image().clone(), controller.take_load_reports()));

@@ -87,6 +87,8 @@ impl BrokerLivenessWatches {
         let image = broker.context.image();
         let is_takeover = self.0.is_none();
         let watched_brokers = self.0.get_or_insert_default();
+
+        // A broker that has registered again is a new process, which needs a new watch.
         watched_brokers.retain(|node, watched| match image.broker(*node) {
             Some(other) => other.epoch() == watched.epoch,
             None => false,

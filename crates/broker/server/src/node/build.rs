@@ -117,8 +117,14 @@ fn build_partitions(
     partition::flush::checkpoint_losses_found_at_startup(&partitions);
 
     let partitions = Arc::new(partitions);
-    for (dir_index, handle) in dirs.handles.iter().enumerate() {
-        let registry = Arc::downgrade(&partitions);
+    propagate_dir_failures(&dirs.handles, &partitions);
+    partitions
+}
+
+/// Makes each log directory take its partitions offline when it fails.
+fn propagate_dir_failures(handles: &[LogDirHandle], partitions: &Arc<PartitionRegistry>) {
+    for (dir_index, handle) in handles.iter().enumerate() {
+        let registry = Arc::downgrade(partitions);
         handle.set_on_offline(move |error| {
             let in_dir = match registry.upgrade() {
                 Some(registry) => registry.in_dir(dir_index),
@@ -129,7 +135,6 @@ fn build_partitions(
             }
         });
     }
-    partitions
 }
 
 /// Sets up client authentication and tiered storage.
@@ -155,119 +160,201 @@ fn assemble_node(
     mut dirs: LockedLogDirs,
     rng: &mut SeededRng,
 ) -> Result<UnstartedNode, StartError> {
-    let clock = &environment.clock;
-    let metrics = Arc::clone(progress.metrics());
-
-    let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
-    let partition_rng = SeededRng::new(rng.next_u64());
-    let partitions = build_partitions(config, environment, progress, &mut dirs, partition_rng);
-
-    let (authentication, remote_log_manager) =
-        init_auth_and_tiering(config, environment).map_err(invalid)?;
-    let peers = peer_connections(config, environment, &authentication);
-    let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
-    let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-
-    let policies =
-        MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication, &metrics)
-            .map_err(invalid)?;
-    let subscriber = new_metadata_subscriber(
-        config,
-        environment,
-        &partitions,
-        &replicas,
-        &coordinators,
-        policies.clone(),
-    );
-
-    let dependencies = quorum_dependencies(config, &dirs, clock, &peers, &metrics);
-    let quorum = MetadataQuorum::new(loaded, dependencies, subscriber);
-    let is_cluster = !quorum.is_sole_voter();
-    let controller = build_controller_link(&quorum, clock, &partitions, &peers);
+    let parts = Subsystems::new(config, environment, progress, &mut dirs, rng)?;
+    let is_cluster = !parts.quorum.is_sole_voter();
     let incarnation = controller::new_incarnation_id(rng);
-    join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
+    join_cluster(
+        config,
+        &parts.quorum,
+        &parts.partitions,
+        &parts.controller,
+        incarnation,
+    )?;
 
-    let request_memory = RequestMemory::new(config.request_memory_bytes);
+    let connection_quotas = Arc::clone(&parts.policies.quotas);
     let (addresses, sockets) = bind_listeners(
         config,
         environment.network,
-        &authentication,
-        &metrics,
-        &policies.quotas,
-        &request_memory,
+        &parts.authentication,
+        &parts.metrics,
+        &connection_quotas,
+        &parts.request_memory,
     )?;
 
     let registration = build_registration(config, &dirs, &addresses, incarnation);
     // The only voter is its own controller. Any other node registers later, from its heartbeat thread.
-    let (epoch, stage) = if is_cluster {
-        (BrokerEpoch::NONE, lifecycle_stage::STARTING)
+    let state = if is_cluster {
+        InitialState::Unregistered
     } else {
-        let epoch = register_locally(&controller, &registration, &partitions)?;
-        (epoch, lifecycle_stage::SERVING)
+        InitialState::Serving(register_locally(
+            &parts.controller,
+            &registration,
+            &parts.partitions,
+        )?)
     };
 
-    let sessions = FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()));
-    let context = Arc::new(NodeContext {
-        node_id: NodeId(config.node_id),
-        cluster_id: dirs.cluster_id,
-        config: Arc::clone(config),
-        clock: Arc::clone(clock),
-        metrics,
-        secret_rng: Mutex::new(SeededRng::new(rng.next_u64())),
-        quorum,
-        controller,
-        peers,
-        inter_broker_listener: config.inter_broker_listener().to_owned(),
-        controllers: controller_endpoints(config, &addresses),
-        epoch: AtomicI64::new(epoch.0),
-        lifecycle_stage: AtomicU8::new(stage),
-        ready: AtomicBool::new(false),
-        wants_fencing: AtomicBool::new(false),
-        halt: HaltReason::default(),
-        release_memory: environment.release_memory,
-    });
-
-    let replica_manager = Arc::new(ReplicaManager {
-        context: Arc::clone(&context),
-        partitions,
-        log_dirs: dirs.handles,
-        prefetcher: ColdReadPrefetcher::new(environment.memory_usage),
-    });
-
-    let broker = Arc::new(Broker {
-        coordinators: coordinators
-            .connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
-        mirrors: mirror_runtime::MirrorManager::new(
-            Arc::clone(&replica_manager),
-            environment.mirror_transport.clone(),
-        ),
-        context,
-        replica_manager,
-        replicas,
-        remote_log_manager,
-        authentication,
-        authorization: policies.authorization,
-        throttle: policies.throttle,
-        request_memory,
-        sessions,
-        delayed_follower_fetches: DelayedFollowerFetches::default(),
-        client_telemetry: client_telemetry_store(config),
-        broker_watches: policies.broker_watches,
-        large_metadata_lock: tokio::sync::Mutex::new(()),
-        recently_fenced_brokers: policies.recently_fenced,
-        schemas: OnceLock::new(),
-        sql_server_url: OnceLock::new(),
-        sample_history: SampleHistory::default(),
-    });
-
     Ok(UnstartedNode {
-        broker,
+        broker: parts.into_broker(config, environment, dirs, &addresses, state, rng),
         addresses,
         sockets,
-        connection_quotas: policies.quotas,
+        connection_quotas,
         registration,
         is_cluster,
     })
+}
+
+/// The state of the broker when its node has been assembled.
+#[derive(Clone, Copy)]
+enum InitialState {
+    Unregistered,
+    Serving(BrokerEpoch),
+}
+
+/// The subsystems that exist before the broker registers. Each is dropped before those that it was built from.
+struct Subsystems {
+    request_memory: Arc<RequestMemory>,
+    controller: ControllerClient,
+    quorum: Arc<MetadataQuorum>,
+    policies: MetadataDerivedSettings,
+    coordinators: CoordinatorParts,
+    replicas: Arc<ReplicaFetcherManager>,
+    peers: PeerConnections,
+    remote_log_manager: Option<Arc<RemoteLogManager>>,
+    authentication: Arc<Authentication>,
+    partitions: Arc<PartitionRegistry>,
+    metrics: Arc<Metrics>,
+}
+
+impl Subsystems {
+    /// Loads the metadata, and creates the subsystems in dependency order. The quorum comes last, because it notifies
+    /// the others of metadata changes.
+    fn new(
+        config: &Arc<NodeConfig>,
+        environment: &NodeEnvironment,
+        progress: &Arc<RecoveryProgress>,
+        dirs: &mut LockedLogDirs,
+        rng: &mut SeededRng,
+    ) -> Result<Self, StartError> {
+        let clock = &environment.clock;
+        let metrics = Arc::clone(progress.metrics());
+
+        let loaded = load_metadata(config, environment, progress, dirs, rng)?;
+        let partition_rng = SeededRng::new(rng.next_u64());
+        let partitions = build_partitions(config, environment, progress, dirs, partition_rng);
+
+        let (authentication, remote_log_manager) =
+            init_auth_and_tiering(config, environment).map_err(invalid)?;
+        let peers = peer_connections(config, environment, &authentication);
+        let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
+        let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
+
+        let policies = MetadataDerivedSettings::new(
+            config,
+            clock,
+            &peers,
+            &replicas,
+            &authentication,
+            &metrics,
+        )
+        .map_err(invalid)?;
+        let subscriber = new_metadata_subscriber(
+            config,
+            environment,
+            &partitions,
+            &replicas,
+            &coordinators,
+            policies.clone(),
+        );
+
+        let dependencies = quorum_dependencies(config, dirs, clock, &peers, &metrics);
+        let quorum = MetadataQuorum::new(loaded, dependencies, subscriber);
+
+        Ok(Self {
+            request_memory: RequestMemory::new(config.request_memory_bytes),
+            controller: build_controller_link(&quorum, clock, &partitions, &peers),
+            quorum,
+            policies,
+            coordinators,
+            replicas,
+            peers,
+            remote_log_manager,
+            authentication,
+            partitions,
+            metrics,
+        })
+    }
+
+    /// Moves the subsystems into the broker's three layers: the context, the replica manager and the broker itself.
+    fn into_broker(
+        self,
+        config: &Arc<NodeConfig>,
+        environment: &NodeEnvironment,
+        dirs: LockedLogDirs,
+        addresses: &BoundListeners,
+        state: InitialState,
+        rng: &mut SeededRng,
+    ) -> Arc<Broker> {
+        let (epoch, stage) = match state {
+            InitialState::Unregistered => (BrokerEpoch::NONE, lifecycle_stage::STARTING),
+            InitialState::Serving(epoch) => (epoch, lifecycle_stage::SERVING),
+        };
+
+        let sessions =
+            FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()));
+        let context = Arc::new(NodeContext {
+            node_id: NodeId(config.node_id),
+            cluster_id: dirs.cluster_id,
+            config: Arc::clone(config),
+            clock: Arc::clone(&environment.clock),
+            metrics: self.metrics,
+            secret_rng: Mutex::new(SeededRng::new(rng.next_u64())),
+            quorum: self.quorum,
+            controller: self.controller,
+            peers: self.peers,
+            inter_broker_listener: config.inter_broker_listener().to_owned(),
+            controllers: controller_endpoints(config, addresses),
+            epoch: AtomicI64::new(epoch.0),
+            lifecycle_stage: AtomicU8::new(stage),
+            ready: AtomicBool::new(false),
+            wants_fencing: AtomicBool::new(false),
+            halt: HaltReason::default(),
+            release_memory: environment.release_memory,
+        });
+
+        let replica_manager = Arc::new(ReplicaManager {
+            context: Arc::clone(&context),
+            partitions: self.partitions,
+            log_dirs: dirs.handles,
+            prefetcher: ColdReadPrefetcher::new(environment.memory_usage),
+        });
+
+        Arc::new(Broker {
+            coordinators: self
+                .coordinators
+                .connect_subsystems(&replica_manager, Arc::clone(&self.policies.authorization)),
+            mirrors: mirror_runtime::MirrorManager::new(
+                Arc::clone(&replica_manager),
+                environment.mirror_transport.clone(),
+            ),
+            context,
+            replica_manager,
+            replicas: self.replicas,
+            remote_log_manager: self.remote_log_manager,
+            authentication: self.authentication,
+            authorization: self.policies.authorization,
+            throttle: self.policies.throttle,
+            request_memory: self.request_memory,
+            sessions,
+            delayed_follower_fetches: DelayedFollowerFetches::default(),
+            client_telemetry: client_telemetry_store(config),
+            broker_watches: self.policies.broker_watches,
+            large_metadata_lock: tokio::sync::Mutex::new(()),
+            recently_fenced_brokers: self.policies.recently_fenced,
+            schemas: OnceLock::new(),
+            sql_server_url: OnceLock::new(),
+            sample_history: SampleHistory::default(),
+        })
+    }
 }
 
 fn invalid(error: ConfigError) -> StartError {
@@ -569,6 +656,7 @@ fn controller_endpoints(config: &NodeConfig, addresses: &BoundListeners) -> Vec<
     controllers.map(endpoint).collect()
 }
 
+/// Binds every configured listener. Returns their addresses, and their sockets unless the node uses none.
 fn bind_listeners(
     config: &NodeConfig,
     network: NetworkMode,
@@ -577,7 +665,6 @@ fn bind_listeners(
     quotas: &Arc<ConnectionQuotas>,
     request_memory: &Arc<RequestMemory>,
 ) -> Result<(BoundListeners, Vec<network::Listener>), StartError> {
-    let idle_ms = config.get(keys::CONNECTIONS_MAX_IDLE_MS);
     // Use the request memory limit as the limit for buffered responses too.
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
 
@@ -585,17 +672,10 @@ fn bind_listeners(
     let mut sockets = Vec::new();
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
-        sockets::configure_listener(config, listener, &mut options);
-        if matches!(network, NetworkMode::Sockets) {
-            options.segment_descriptors = partition_log::segments_open_max();
-        }
+        configure_from_node(config, listener, network, &mut options);
         options.tls = authentication.tls(&listener.name);
-        let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);
-        options.backlog = i32::try_from(backlog).unwrap_or(DEFAULT_LISTEN_BACKLOG);
-        options.request_bytes_max = config.request_bytes_max;
         options.request_memory = Arc::clone(request_memory);
         options.response_memory = Arc::clone(&reply_memory);
-        options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
         options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
 
         let endpoint = &listener.bind_endpoint;
@@ -613,6 +693,27 @@ fn bind_listeners(
     }
 
     Ok((addresses, sockets))
+}
+
+/// Sets the options of a listener that come from the node's configuration.
+fn configure_from_node(
+    config: &NodeConfig,
+    listener: &Listener,
+    network: NetworkMode,
+    options: &mut ListenerOptions,
+) {
+    sockets::configure_listener(config, listener, options);
+    if matches!(network, NetworkMode::Sockets) {
+        options.segment_descriptors = partition_log::segments_open_max();
+    }
+
+    let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);
+    options.backlog = i32::try_from(backlog).unwrap_or(DEFAULT_LISTEN_BACKLOG);
+    options.request_bytes_max = config.request_bytes_max;
+
+    // A negative value disables the idle timeout.
+    let idle_ms = config.get(keys::CONNECTIONS_MAX_IDLE_MS);
+    options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
 }
 
 /// Opens a listener's socket, if sockets are in use, and returns its address.
@@ -776,15 +877,12 @@ fn register_locally(
     partitions.on_registered_locally();
 
     // Report damaged logs before the broker is unfenced, so that they are not elected.
-    let node = NodeId(request.broker_id);
-    while partitions.log_reports.has_unsent() {
-        let reports = partitions
-            .log_reports
-            .next_batch(types::LeaderEpoch::NONE, broker_epoch);
-        let report_request = LogReport::build_request(node, broker_epoch, &reports);
-        controller.submit_without_sync(0, &report_request)?;
-        partitions.log_reports.mark_processed(&reports);
-    }
+    submit_log_reports(
+        controller,
+        partitions,
+        NodeId(request.broker_id),
+        broker_epoch,
+    )?;
 
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,
@@ -796,6 +894,24 @@ fn register_locally(
     };
     controller.submit_and_sync(HEARTBEAT_VERSION, &heartbeat)?;
     Ok(broker_epoch)
+}
+
+/// Passes all queued log reports to the local controller, without syncing the metadata log.
+fn submit_log_reports(
+    controller: &ControllerClient,
+    partitions: &PartitionRegistry,
+    node: NodeId,
+    broker_epoch: BrokerEpoch,
+) -> Result<(), StartError> {
+    while partitions.log_reports.has_unsent() {
+        let reports = partitions
+            .log_reports
+            .next_batch(types::LeaderEpoch::NONE, broker_epoch);
+        let report_request = LogReport::build_request(node, broker_epoch, &reports);
+        controller.submit_without_sync(0, &report_request)?;
+        partitions.log_reports.mark_processed(&reports);
+    }
+    Ok(())
 }
 
 /// Builds the registration request for this node's controller.

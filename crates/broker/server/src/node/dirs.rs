@@ -50,23 +50,8 @@ impl LockedLogDirs {
             opened.push(result.or_dir_failure(path == &config.metadata_log_dir)?);
         }
 
-        let cluster_id = cluster_id(config, opened.iter().flatten().map(|(dir, _)| dir))?;
-        check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
-        check_no_duplicate_partitions(opened.iter().flatten())?;
-        check_message_formats(environment, opened.iter().flatten())?;
-
-        let mut dirs = LockedLogDirs {
-            handles: Arc::new(Vec::new()),
-            partition_dirs: FoundPartitionDirs::default(),
-            metadata: raft_runtime::MetadataDirState {
-                cluster_id: cluster_id.clone(),
-                directory_id: Uuid::ZERO,
-                recovery_point: Offset::ZERO,
-                was_clean_shutdown: false,
-            },
-            previous_broker_epoch: previous_broker_epoch(&opened),
-            cluster_id,
-        };
+        let cluster_id = check_log_dirs(config, environment, &opened)?;
+        let mut dirs = LockedLogDirs::empty(cluster_id, previous_broker_epoch(&opened));
 
         let mut handles = Vec::new();
         for (dir_index, (path, opened)) in paths.iter().zip(opened).enumerate() {
@@ -94,6 +79,21 @@ impl LockedLogDirs {
         match all_log_dirs_failed_error(config, &dirs.handles) {
             Some(reason) => Err(StartError::Configuration(reason)),
             None => Ok(dirs),
+        }
+    }
+
+    fn empty(cluster_id: String, previous_broker_epoch: BrokerEpoch) -> LockedLogDirs {
+        LockedLogDirs {
+            handles: Arc::new(Vec::new()),
+            partition_dirs: FoundPartitionDirs::default(),
+            metadata: raft_runtime::MetadataDirState {
+                cluster_id: cluster_id.clone(),
+                directory_id: Uuid::ZERO,
+                recovery_point: Offset::ZERO,
+                was_clean_shutdown: false,
+            },
+            previous_broker_epoch,
+            cluster_id,
         }
     }
 
@@ -155,15 +155,7 @@ impl LockedLogDirs {
                     tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
                 }
                 PartitionDir::Live(tp) => {
-                    let found = FoundPartitionDir {
-                        dir: dir_index,
-                        recovery_point: checkpointed_offset(&state.recovery_points, tp),
-                        synced_offset: checkpointed_offset(&state.synced_offsets, tp),
-                        high_watermark: checkpointed_offset(&state.high_watermarks, tp),
-                        log_start: checkpointed_offset(&state.log_start_offsets, tp),
-                        cleaner_offset: checkpointed_offset(&state.cleaner_offsets, tp),
-                        is_clean_shutdown: state.clean_shutdown.is_some(),
-                    };
+                    let found = checkpointed_state(dir_index, state, tp);
                     self.partition_dirs.add(tp.clone(), found);
                 }
                 PartitionDir::Deleted(_) => {
@@ -190,7 +182,7 @@ impl LockedLogDirs {
     }
 
     /// Finds checkpoint entries whose partition no longer has a directory. They remain if the node crashed between a
-    /// topic's deletion and the next checkpoint.
+    /// topic's deletion and the next checkpoint. Also finds the special entries that record an unreported loss.
     fn add_missing_partitions(&mut self, handle: &LogDirHandle, state: &LogDirState) {
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
 
@@ -217,6 +209,36 @@ impl LockedLogDirs {
                 handle.mark_partition_removed(tp);
             }
         }
+    }
+}
+
+/// Checks the log directories that could be opened, each by itself and against the others. Returns their cluster ID.
+fn check_log_dirs(
+    config: &NodeConfig,
+    environment: &NodeEnvironment,
+    opened: &[Result<(LogDir, LogDirState), DiskError>],
+) -> Result<String, StartError> {
+    let cluster_id = cluster_id(config, opened.iter().flatten().map(|(dir, _)| dir))?;
+    check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
+    check_no_duplicate_partitions(opened.iter().flatten())?;
+    check_message_formats(environment, opened.iter().flatten())?;
+    Ok(cluster_id)
+}
+
+/// Returns what the checkpoint files of a log directory say about partition `tp`.
+fn checkpointed_state(
+    dir_index: usize,
+    state: &LogDirState,
+    tp: &TopicPartition,
+) -> FoundPartitionDir {
+    FoundPartitionDir {
+        dir: dir_index,
+        recovery_point: checkpointed_offset(&state.recovery_points, tp),
+        synced_offset: checkpointed_offset(&state.synced_offsets, tp),
+        high_watermark: checkpointed_offset(&state.high_watermarks, tp),
+        log_start: checkpointed_offset(&state.log_start_offsets, tp),
+        cleaner_offset: checkpointed_offset(&state.cleaner_offsets, tp),
+        is_clean_shutdown: state.clean_shutdown.is_some(),
     }
 }
 
@@ -343,22 +365,12 @@ fn check_message_formats<'d>(
     environment: &NodeEnvironment,
     dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>,
 ) -> Result<(), LogError> {
-    let mut paths = Vec::new();
-    for (dir, state) in dirs {
-        for tp in live_partitions(state) {
-            // Recovery scans a log that has no recovery point, and refuses only that log.
-            let needs_check = match state.recovery_points.0.get(tp) {
-                Some(recovery_point) => *recovery_point > Offset::ZERO,
-                None => state.clean_shutdown.is_some(),
-            };
-            if needs_check {
-                paths.push(dir.path().join(tp.to_string()));
-            }
-        }
-    }
-
-    let chunk_len = paths.len().div_ceil(MAX_FORMAT_CHECK_THREADS);
-    let chunks = Vec::from_iter(paths.chunks(chunk_len.max(MIN_FORMAT_CHECKS_PER_THREAD)));
+    let paths = paths_to_check_for_formats(dirs);
+    let chunk_len = paths
+        .len()
+        .div_ceil(MAX_FORMAT_CHECK_THREADS)
+        .max(MIN_FORMAT_CHECKS_PER_THREAD);
+    let chunks: Vec<&[PathBuf]> = paths.chunks(chunk_len).collect();
 
     let first_error = OnceLock::new();
     let check_chunk = |index: usize| {
@@ -382,6 +394,26 @@ fn check_message_formats<'d>(
         Some(error) => Err(error),
         None => Ok(()),
     }
+}
+
+/// Returns the directories of the partitions that have records which recovery will not scan.
+fn paths_to_check_for_formats<'d>(
+    dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>,
+) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for (dir, state) in dirs {
+        for tp in live_partitions(state) {
+            // Recovery scans a log that has no recovery point, and refuses only that log.
+            let needs_check = match state.recovery_points.0.get(tp) {
+                Some(recovery_point) => *recovery_point > Offset::ZERO,
+                None => state.clean_shutdown.is_some(),
+            };
+            if needs_check {
+                paths.push(dir.path().join(tp.to_string()));
+            }
+        }
+    }
+    paths
 }
 
 /// Distinguishes a log directory failure from an error that prevents startup.

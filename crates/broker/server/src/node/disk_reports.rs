@@ -52,7 +52,7 @@ impl DiskReporter {
         }
     }
 
-    /// Does the work that is due.
+    /// Once per check interval, acts on this broker's demotions and sends a disk report if one is due.
     pub(super) fn tick(
         &mut self,
         broker: &Arc<Broker>,
@@ -75,17 +75,7 @@ impl DiskReporter {
             return;
         }
 
-        let demotions = registration.demotions().collect();
-        let previous = std::mem::replace(&mut self.demotions, demotions);
-        for (directory, handle) in online_dirs(broker) {
-            self.log_changes(&previous, directory, handle);
-
-            if registration.is_demoted(directory, DemotionReason::SlowDisk) {
-                // Only a measured sync ends the demotion, and the directory may have no traffic.
-                handle.flusher.request_probe();
-                self.maybe_resign(&broker.context, &image, handle, now);
-            }
-        }
+        self.follow_demotions(broker, &image, registration, now);
 
         if let Some(report) = self.take_due_report(broker, now) {
             let epoch = registration.epoch();
@@ -98,6 +88,29 @@ impl DiskReporter {
         }
     }
 
+    /// Logs the demotions that have changed, and relieves the log directories that are demoted as slow.
+    fn follow_demotions(
+        &mut self,
+        broker: &Broker,
+        image: &metadata::MetadataImage,
+        registration: &metadata::BrokerRegistration,
+        now: MonotonicTime,
+    ) {
+        let demotions = registration.demotions().collect();
+        let previous = std::mem::replace(&mut self.demotions, demotions);
+
+        for (directory, handle) in online_dirs(broker) {
+            self.log_changes(&previous, directory, handle);
+
+            if registration.is_demoted(directory, DemotionReason::SlowDisk) {
+                // Only a measured sync ends the demotion, and the directory may have no traffic.
+                handle.flusher.request_probe();
+                self.maybe_resign(&broker.context, image, handle, now);
+            }
+        }
+    }
+
+    /// Returns a report of the syncs since the previous one, if it is urgent or the routine interval has passed.
     fn take_due_report(&mut self, broker: &Broker, now: MonotonicTime) -> Option<DiskReport> {
         // The task that sends a report holds the other reference until it has a response.
         if Arc::strong_count(&self.in_flight) > 1 {
@@ -152,6 +165,7 @@ impl DiskReporter {
         }
     }
 
+    /// Logs each demotion of `directory` that has begun or ended since `previous`.
     fn log_changes(&self, previous: &BTreeSet<Demotion>, directory: Uuid, handle: &LogDirHandle) {
         let dir = handle.dir.path().display();
 

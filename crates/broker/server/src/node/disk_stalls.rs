@@ -52,6 +52,26 @@ impl DiskStallMonitor {
     /// Samples the disks, and updates whether the node takes part in the cluster.
     pub(super) fn check(&mut self, broker: &Broker, now: MonotonicTime) {
         let context = &broker.context;
+        let stalled_dirs = self.sample_disks(broker, now);
+        context.metrics.stalled_log_dirs.set(stalled_dirs);
+
+        // Fencing the only broker would also make its cached records and its other disks unavailable.
+        let wants_fencing = stalled_dirs > 0 && has_other_brokers(broker);
+        context
+            .wants_fencing
+            .store(wants_fencing, Ordering::Relaxed);
+
+        if stalled_dirs > 0 && now >= self.next_resignation {
+            let is_resigning = context.quorum.request_resignation();
+            if is_resigning {
+                tracing::warn!("resigning as the active controller because a disk has stalled");
+                self.next_resignation = now.plus(self.timeout);
+            }
+        }
+    }
+
+    /// Updates whether each log directory has stalled. Returns the number of online ones that have.
+    fn sample_disks(&mut self, broker: &Broker, now: MonotonicTime) -> i64 {
         let elapsed = now.since(self.last_check);
         self.last_check = now;
 
@@ -68,21 +88,7 @@ impl DiskStallMonitor {
                 stalled_dirs += 1;
             }
         }
-        context.metrics.stalled_log_dirs.set(stalled_dirs);
-
-        // Fencing the only broker would also make its cached records and its other disks unavailable.
-        let wants_fencing = stalled_dirs > 0 && has_other_brokers(broker);
-        context
-            .wants_fencing
-            .store(wants_fencing, Ordering::Relaxed);
-
-        if stalled_dirs > 0 && now >= self.next_resignation {
-            let is_resigning = context.quorum.request_resignation();
-            if is_resigning {
-                tracing::warn!("resigning as the active controller because a disk has stalled");
-                self.next_resignation = now.plus(self.timeout);
-            }
-        }
+        stalled_dirs
     }
 }
 

@@ -145,11 +145,6 @@ impl BrokerLifecycle {
                 .ensure_registered(now, &self.broker, request, requests);
         }
 
-        let is_due = now >= self.next;
-        // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
-        let has_new_offline_dirs = offline.len() != self.reported_offline_dir_count;
-        let is_urgent = self.blocks_peer_shutdown() || has_new_offline_dirs || want_shut_down;
-
         match &mut self.stage {
             LifecycleStage::Registering(response) => match response.try_recv() {
                 Ok(response) => self.on_registration_response(now, response),
@@ -161,18 +156,29 @@ impl BrokerLifecycle {
                 Err(TryRecvError::Empty) => {}
                 Err(TryRecvError::Closed) => self.stage = LifecycleStage::Registered,
             },
-            LifecycleStage::New if is_due => self.register(now, requests),
-            LifecycleStage::Registered if is_due || is_urgent => {
-                self.send_heartbeat(now, offline, want_shut_down, requests);
+            LifecycleStage::New => {
+                if now >= self.next {
+                    self.register(now, requests);
+                }
             }
-            LifecycleStage::New
-            | LifecycleStage::Registered
-            | LifecycleStage::ControllerRegistered => {}
+            LifecycleStage::Registered => {
+                if want_shut_down || self.is_heartbeat_due(now, offline) {
+                    self.send_heartbeat(now, offline, want_shut_down, requests);
+                }
+            }
+            LifecycleStage::ControllerRegistered => {}
         }
 
         if is_serving {
             self.maybe_broadcast_heartbeat(now, offline);
         }
+    }
+
+    /// Returns whether the interval has passed, or another node is waiting for what the next heartbeat reports.
+    fn is_heartbeat_due(&self, now: MonotonicTime, offline: &[Uuid]) -> bool {
+        // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
+        let has_new_offline_dirs = offline.len() != self.reported_offline_dir_count;
+        now >= self.next || has_new_offline_dirs || self.blocks_peer_shutdown()
     }
 
     /// Returns when to repeat a registration or a heartbeat that did not unfence the broker. A retry never waits longer
@@ -222,15 +228,11 @@ impl BrokerLifecycle {
             return;
         };
 
-        let limit_ms = if is_starting {
-            Some(
-                context
-                    .config
-                    .get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS),
-            )
-        } else {
-            None
-        };
+        // A node that has joined the cluster once never gives up.
+        let timeout_ms = context
+            .config
+            .get(keys::INITIAL_BROKER_REGISTRATION_TIMEOUT_MS);
+        let limit_ms = is_starting.then_some(timeout_ms);
 
         match self.deadlines.on_failure(now, failure.code, limit_ms) {
             FailureAction::Wait => {}
@@ -344,12 +346,12 @@ impl BrokerLifecycle {
         };
         self.last_error = self.explain_error(code, result.as_ref().err());
 
-        match (result, code) {
-            (Ok(None), _) => {
+        match result {
+            Ok(None) => {
                 self.stage = LifecycleStage::ControllerRegistered;
                 self.start_serving();
             }
-            (Ok(Some(response)), ErrorCode::None) => {
+            Ok(Some(response)) if code == ErrorCode::None => {
                 tracing::info!(
                     epoch = response.broker_epoch,
                     "broker registered with the controller"
@@ -358,21 +360,30 @@ impl BrokerLifecycle {
                 epoch.store(response.broker_epoch, Ordering::Release);
                 self.stage = LifecycleStage::Registered;
             }
-            // There is no controller yet, or it still has a session for a previous incarnation of this broker.
-            (
-                _,
-                ErrorCode::NotController
+            failed => self.on_registration_failure(now, code, failed.err()),
+        }
+    }
+
+    /// Prepares the next registration attempt, which is delayed if the rejection is unexpected.
+    fn on_registration_failure(
+        &mut self,
+        now: MonotonicTime,
+        code: ErrorCode,
+        error: Option<ApiError>,
+    ) {
+        self.stage = LifecycleStage::New;
+
+        // There is no controller yet, or it still has a session for a previous incarnation of this broker.
+        let is_expected = matches!(
+            code,
+            ErrorCode::NotController
                 | ErrorCode::DuplicateBrokerRegistration
-                | ErrorCode::RequestTimedOut,
-            ) => {
-                self.stage = LifecycleStage::New;
-            }
-            (result, code) => {
-                let reason = result.err().map(|error| error.message).unwrap_or_default();
-                tracing::error!(?code, %reason, "the controller rejected this node's registration");
-                self.next = now.plus_millis(REJECTED_RETRY_MS);
-                self.stage = LifecycleStage::New;
-            }
+                | ErrorCode::RequestTimedOut
+        );
+        if !is_expected {
+            let reason = error.map(|error| error.message).unwrap_or_default();
+            tracing::error!(?code, %reason, "the controller rejected this node's registration");
+            self.next = now.plus_millis(REJECTED_RETRY_MS);
         }
     }
 
@@ -384,18 +395,7 @@ impl BrokerLifecycle {
         want_shut_down: bool,
         requests: &mut BackgroundRequests,
     ) {
-        let manager = &self.broker.replica_manager;
-        let mut request = BrokerHeartbeatRequest {
-            want_shut_down,
-            ..manager.build_heartbeat_request(offline)
-        };
-
-        // Stay fenced until the controller knows which logs are damaged, so that it cannot elect them. The logs were
-        // opened before the metadata offset in the request was published, so their reports are already queued.
-        if !self.broker.context.was_ever_unfenced() && manager.partitions.log_reports.has_unsent() {
-            request.want_fence = true;
-        }
-
+        let request = self.heartbeat_request(offline, want_shut_down);
         self.reported_offline_dir_count = offline.len();
         self.reported_metadata_offset = request.current_metadata_offset;
 
@@ -422,6 +422,21 @@ impl BrokerLifecycle {
         self.next = now.plus_millis(self.interval_ms);
     }
 
+    fn heartbeat_request(&self, offline: &[Uuid], want_shut_down: bool) -> BrokerHeartbeatRequest {
+        let manager = &self.broker.replica_manager;
+        let mut request = BrokerHeartbeatRequest {
+            want_shut_down,
+            ..manager.build_heartbeat_request(offline)
+        };
+
+        // Stay fenced until the controller knows which logs are damaged, so that it cannot elect them. The logs were
+        // opened before the metadata offset in the request was published, so their reports are already queued.
+        if !self.broker.context.was_ever_unfenced() && manager.partitions.log_reports.has_unsent() {
+            request.want_fence = true;
+        }
+        request
+    }
+
     /// Acts on the outcome of a heartbeat: starts serving, finishes the shutdown, retries or registers again.
     fn on_heartbeat_response(
         &mut self,
@@ -438,8 +453,8 @@ impl BrokerLifecycle {
         };
         self.last_error = self.explain_error(code, result.as_ref().err());
 
-        match (result, code) {
-            (Ok(response), ErrorCode::None) => {
+        match result {
+            Ok(response) if code == ErrorCode::None => {
                 if response.should_shut_down {
                     let node_stage = &self.broker.context.lifecycle_stage;
                     node_stage.store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
@@ -449,10 +464,21 @@ impl BrokerLifecycle {
                     self.start_serving();
                 }
             }
-            (_, ErrorCode::StaleBrokerEpoch) if self.can_be_replaced() => self.halt_if_replaced(),
+            failed => self.on_heartbeat_failure(now, code, failed.err()),
+        }
+    }
+
+    fn on_heartbeat_failure(
+        &mut self,
+        now: MonotonicTime,
+        code: ErrorCode,
+        error: Option<ApiError>,
+    ) {
+        match code {
+            ErrorCode::StaleBrokerEpoch if self.can_be_replaced() => self.halt_if_replaced(),
             // The controller has no registration for this broker. During startup, it may instead have accepted a
             // delayed registration request from this broker's previous process.
-            (_, ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered) => {
+            ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {
                 tracing::warn!(
                     ?code,
                     "the controller does not recognize this broker; registering again"
@@ -460,11 +486,9 @@ impl BrokerLifecycle {
                 self.stage = LifecycleStage::New;
                 self.next = now;
             }
-            (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => {
-                self.next = self.retry_at(now)
-            }
-            (result, code) => {
-                let reason = result.err().map(|error| error.message).unwrap_or_default();
+            ErrorCode::NotController | ErrorCode::RequestTimedOut => self.next = self.retry_at(now),
+            _ => {
+                let reason = error.map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected a heartbeat");
             }
         }

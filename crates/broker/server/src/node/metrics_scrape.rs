@@ -211,6 +211,13 @@ fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut Promethe
         out.write("kafka_broker_info", [(labels, 1)]);
     }
 
+    write_kafka_gauges(metrics, out);
+}
+
+/// Writes the node's gauges under the names that Kafka's JMX exporter gives them.
+fn write_kafka_gauges(metrics: &telemetry::Metrics, out: &mut PrometheusWriter) {
+    let replicas = &metrics.replicas;
+
     for (name, gauge) in [
         (
             "kafka_controller_kafkacontroller_activecontrollercount",

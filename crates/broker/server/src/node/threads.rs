@@ -86,6 +86,8 @@ impl Node {
         let mut pending = PendingListeners::default();
         let mut acceptors = Vec::new();
         let mut shares_by_loop: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
+
+        // Each socket is split into one acceptor, and one share of its connections for each loop.
         for (listener, socket) in sockets {
             pending.add(&listener.name, &socket)?;
 
@@ -103,24 +105,36 @@ impl Node {
 
             // The first loop takes all acceptors.
             let acceptors = std::mem::take(&mut acceptors);
-            let shutdown = shutdown.clone();
-            let thread_name = format!("{name}-{loop_index}");
-            let loop_name = thread_name.clone();
-            let body = move |broker: &Arc<Broker>| {
-                // Standard error can block, which must not delay heartbeats or votes.
-                if name == CONTROLLER_LOOP_NAME {
-                    telemetry::enable_nonblocking_logging();
-                }
-                run_event_loop(broker, &loop_name, shares, acceptors, &shutdown);
-            };
-
-            let thread = self
-                .spawn_critical_thread(thread_name, body)
-                .map_err(StartError::Threads)?;
-            self.event_loops.push(thread);
+            self.start_event_loop(name, loop_index, shares, acceptors, shutdown.clone())?;
         }
 
         Ok(pending)
+    }
+
+    /// Starts the thread of one event loop, which serves `shares` and accepts the connections of `acceptors`.
+    fn start_event_loop(
+        &mut self,
+        name: &'static str,
+        loop_index: usize,
+        shares: Vec<ConnectionLoop>,
+        acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,
+        shutdown: ShutdownSignal,
+    ) -> Result<(), StartError> {
+        let thread_name = format!("{name}-{loop_index}");
+        let loop_name = thread_name.clone();
+        let body = move |broker: &Arc<Broker>| {
+            // Standard error can block, which must not delay heartbeats or votes.
+            if name == CONTROLLER_LOOP_NAME {
+                telemetry::enable_nonblocking_logging();
+            }
+            run_event_loop(broker, &loop_name, shares, acceptors, &shutdown);
+        };
+
+        let thread = self
+            .spawn_critical_thread(thread_name, body)
+            .map_err(StartError::Threads)?;
+        self.event_loops.push(thread);
+        Ok(())
     }
 
     /// Starts the thread that reloads certificates and OAuth signing keys, and waits until it has tried to load them
@@ -293,6 +307,11 @@ impl Node {
 
     /// Prepares the two threads of cluster mirroring, which start once the cluster has a mirror.
     pub(super) fn register_mirror_threads(&mut self) {
+        self.register_mirror_fetch_thread();
+        self.register_mirror_coordinator_thread();
+    }
+
+    fn register_mirror_fetch_thread(&mut self) {
         let is_needed = |broker: &Broker| broker.mirrors.is_needed();
 
         let broker = Arc::clone(&self.broker);
@@ -300,6 +319,10 @@ impl Node {
             let _panic_guard = broker.context.halt.panic_guard("the mirror fetchers");
             run_until_stopped(Arc::clone(&broker.mirrors).run_leaders(), stopped).await;
         });
+    }
+
+    fn register_mirror_coordinator_thread(&mut self) {
+        let is_needed = |broker: &Broker| broker.mirrors.is_needed();
 
         let broker = Arc::clone(&self.broker);
         let bootstrap = self
@@ -324,6 +347,8 @@ impl Node {
     }
 
     /// Prepares a thread with an event loop, which starts once `is_needed`. `work` receives the shutdown signal.
+    ///
+    /// The loop's runtime is built by the check that starts the thread, and is handed over through a channel.
     fn register_event_loop_thread(
         &mut self,
         name: &'static str,

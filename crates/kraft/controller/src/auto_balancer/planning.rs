@@ -43,36 +43,56 @@ pub(super) struct Plan {
 pub(super) fn plan(input: &PlanInput<'_>, scope: Scope) -> Plan {
     let (mut cluster, at_risk) = cluster_load(input, scope);
 
-    let mut moves = plan_urgent(&cluster);
-    moves.retain(|planned| can_start(input.image, planned));
-    moves.sort_by_cached_key(|planned| urgency(input.image, planned));
-
-    let has_dead_replica = |assignment: &&ReplicaAssignment| {
-        assignment
-            .replicas
-            .iter()
-            .any(|id| !cluster.brokers.contains_key(id))
+    let urgent_moves = startable_urgent_moves(input.image, &cluster);
+    let irreplaceable = match scope {
+        // This scope does not try to replace dead replicas, so it cannot tell which are irreplaceable.
+        Scope::FullDisks => 0,
+        Scope::Urgent | Scope::Full => count_irreplaceable(&cluster, &urgent_moves),
     };
-    let affected = cluster.assignments.iter().filter(has_dead_replica).count();
-    let replaced = moves
-        .iter()
-        .filter(|planned| planned.reason == Reason::DeadBroker)
-        .count();
 
-    if moves.is_empty() && scope == Scope::Full {
-        // Unlike an urgent move, balancing must leave under-replicated partitions alone.
+    let moves = if urgent_moves.is_empty() && scope == Scope::Full {
+        // The planner never moves a pinned partition. Unlike an urgent move, balancing must also leave
+        // under-replicated partitions alone.
         cluster.pinned = at_risk;
-        moves = plan_balance(&cluster);
-    }
+        plan_balance(&cluster)
+    } else {
+        urgent_moves
+    };
 
     Plan {
         schedule: Schedule::new(&cluster, moves),
-        irreplaceable: match scope {
-            // This scope does not try to replace dead replicas, so it cannot tell which are irreplaceable.
-            Scope::FullDisks => 0,
-            Scope::Urgent | Scope::Full => affected - replaced,
-        },
+        irreplaceable,
     }
+}
+
+/// Returns the urgent moves that can start now, the most urgent first.
+fn startable_urgent_moves(
+    image: &MetadataImage,
+    cluster: &ClusterLoad,
+) -> Vec<PlannedReassignment> {
+    let mut moves = plan_urgent(cluster);
+    moves.retain(|planned| can_start(image, planned));
+    moves.sort_by_cached_key(|planned| urgency(image, planned));
+    moves
+}
+
+/// Counts the partitions that have a replica on a dead broker, and no move in `moves` that replaces it.
+fn count_irreplaceable(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> usize {
+    let affected = cluster
+        .assignments
+        .iter()
+        .filter(|assignment| has_dead_replica(cluster, &assignment.replicas));
+    let replaced = moves
+        .iter()
+        .filter(|planned| planned.reason == Reason::DeadBroker);
+
+    // Each affected partition has at most one move, and no other partition has one with this reason.
+    affected.count() - replaced.count()
+}
+
+/// Returns whether one of `replicas` is on a dead broker. `cluster` lists only the other brokers.
+fn has_dead_replica(cluster: &ClusterLoad, replicas: &[i32]) -> bool {
+    replicas.iter().any(|id| !cluster.brokers.contains_key(id))
 }
 
 /// The order of urgent moves.
@@ -117,15 +137,7 @@ fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<u
             let position = cluster.assignments.len();
             let replicas = target_replicas(partition);
 
-            let has_dead_replica = replicas.iter().any(|id| !cluster.brokers.contains_key(id));
-            let is_left_alone = if has_dead_replica {
-                scope == Scope::FullDisks
-            } else {
-                PartitionCondition::Reassigning.applies_to(partition)
-            };
-
-            // Without a report from a leader, the partition's size is unknown or there is nothing to copy from.
-            if is_left_alone || !input.reports.contains_key(&partition.leader) {
+            if is_pinned(input, scope, partition, &cluster) {
                 cluster.pinned.insert(position);
             }
             if !is_fully_replicated(partition) {
@@ -143,6 +155,25 @@ fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<u
 
     at_risk.extend(&cluster.pinned);
     (cluster, at_risk)
+}
+
+/// Returns whether even an urgent move must leave `partition` alone.
+fn is_pinned(
+    input: &PlanInput<'_>,
+    scope: Scope,
+    partition: &metadata::PartitionRegistration,
+    cluster: &ClusterLoad,
+) -> bool {
+    // Without a report from a leader, the partition's size is unknown or there is nothing to copy from.
+    if !input.reports.contains_key(&partition.leader) {
+        return true;
+    }
+
+    if has_dead_replica(cluster, &target_replicas(partition)) {
+        scope == Scope::FullDisks
+    } else {
+        PartitionCondition::Reassigning.applies_to(partition)
+    }
 }
 
 /// Returns the reported size of each partition in bytes, by topic ID and partition index.

@@ -27,7 +27,8 @@ impl Controller {
             }
             _ => BTreeSet::new(),
         };
-        // If a cutover of selected topics is being replaced, it has already saved the state of the other topics.
+        // The topics outside a selection return to this state after the cutover. If a cutover of selected topics is
+        // being replaced, it has already saved the state.
         if mirror.selection.is_empty() {
             mirror.unselected_state = match mirror.state {
                 MirrorState::Paused => MirrorState::Paused,

@@ -163,6 +163,30 @@ pub(super) fn choose(
         check_no_missing_records(replicas, log)?;
     }
 
+    let mut awaited = awaited_replicas(replicas, election, witnesses);
+
+    let online_count = replicas.iter().filter(|replica| replica.can_lead()).count();
+    if is_unclean && awaited == [leader.node] && online_count == 1 {
+        // There is no other log to compare with.
+        awaited.clear();
+    }
+
+    Ok(Choice {
+        leader: leader.node,
+        awaited,
+    })
+}
+
+/// Returns the replicas without a report that are worth waiting for, given the number of `witnesses` that have
+/// reported.
+fn awaited_replicas(
+    replicas: &[ReplicaState<'_>],
+    election: LeaderElectionType,
+    witnesses: usize,
+) -> Vec<NodeId> {
+    let is_unclean = election == LeaderElectionType::Unclean;
+    let has_second_witness = witnesses >= 2;
+
     let mut awaited = Vec::new();
     for replica in replicas.iter().filter(|replica| replica.is_unreported()) {
         // An online broker reports soon. The longer wait for any other broker is needed only without a second witness.
@@ -176,17 +200,7 @@ pub(super) fn choose(
             awaited.push(replica.node);
         }
     }
-
-    let online_count = replicas.iter().filter(|replica| replica.can_lead()).count();
-    if is_unclean && awaited == [leader.node] && online_count == 1 {
-        // There is no other log to compare with.
-        awaited.clear();
-    }
-
-    Ok(Choice {
-        leader: leader.node,
-        awaited,
-    })
+    awaited
 }
 
 /// Returns the best leader for an unclean election in which no witness has reported its log.

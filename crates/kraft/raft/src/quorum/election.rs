@@ -161,6 +161,7 @@ impl Quorum {
             Role::Starting => self.start(out),
             Role::Unattached { deadline } | Role::Resigned { deadline } if now < *deadline => {}
             Role::Unattached { .. } => self.discover_leader(out),
+            Role::Resigned { .. } => self.end_resignation(out),
             Role::Follower(following) => {
                 let is_fetch_due =
                     now >= following.next_fetch_at && following.snapshot_being_fetched.is_none();
@@ -173,11 +174,7 @@ impl Quorum {
             }
             Role::Campaigning(campaign) => {
                 if now >= campaign.deadline {
-                    match campaign.kind {
-                        VoteKind::PreVote => self.abandon_pre_vote(out),
-                        // Return to pre-votes, so that a disconnected node does not keep raising the epoch (KIP-996).
-                        VoteKind::Vote => self.start_campaign(VoteKind::PreVote, out),
-                    }
+                    self.on_campaign_timeout(campaign.kind, out);
                 } else if now >= campaign.retry_at {
                     self.send_vote_requests(out);
                 }
@@ -194,15 +191,25 @@ impl Quorum {
                     self.expire_delayed_fetches(out);
                 }
             }
-            Role::Resigned { .. } => {
-                // Only a node that may lead moves to the next epoch. An observer that did could never follow a leader
-                // of a lower epoch.
-                if self.may_lead() {
-                    self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
-                } else {
-                    self.discover_leader(out);
-                }
-            }
+        }
+    }
+
+    fn on_campaign_timeout(&mut self, kind: VoteKind, out: &mut Vec<RaftOutput>) {
+        match kind {
+            VoteKind::PreVote => self.abandon_pre_vote(out),
+            // Return to pre-votes, so that a disconnected node does not keep raising the epoch (KIP-996).
+            VoteKind::Vote => self.start_campaign(VoteKind::PreVote, out),
+        }
+    }
+
+    /// Leaves the resigned role after no successor has appeared in time.
+    fn end_resignation(&mut self, out: &mut Vec<RaftOutput>) {
+        // Only a node that may lead moves to the next epoch. An observer that did could never follow a leader
+        // of a lower epoch.
+        if self.may_lead() {
+            self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
+        } else {
+            self.discover_leader(out);
         }
     }
 
@@ -460,13 +467,9 @@ impl Quorum {
             self.record_voter_log(from, request.log_end, out);
         }
 
-        // This node is an observer, but the candidate considers it a voter. If the candidate's log is behind, this node
-        // must deny the vote. It must then run for election itself, or the election would never complete.
         let is_candidate_behind = self.is_candidate_behind(&request);
-        let is_candidates_voter =
-            request.voter_directory_id == self.settings.local_replica.directory_id;
-        if !self.is_voter() && is_candidates_voter && is_candidate_behind {
-            self.must_start_election = true;
+        if is_candidate_behind {
+            self.run_if_needed_as_voter(&request);
         }
 
         let granted = self.decide_vote(from, &request, out);
@@ -486,6 +489,16 @@ impl Quorum {
         // pre-votes itself, it must have lost the leader too, and its log is too far behind for it to win.
         if request.pre_vote && is_candidate_behind {
             self.retry_denied_pre_vote(from, out);
+        }
+    }
+
+    /// Makes this node run for election if it is an observer that a candidate with a shorter log considers a voter. It
+    /// must deny that vote, so the election would otherwise never complete.
+    fn run_if_needed_as_voter(&mut self, request: &VoteRequest) {
+        let is_candidates_voter =
+            request.voter_directory_id == self.settings.local_replica.directory_id;
+        if !self.is_voter() && is_candidates_voter {
+            self.must_start_election = true;
         }
     }
 
@@ -579,6 +592,7 @@ impl Quorum {
         true
     }
 
+    /// Adopts the epoch and leader in a vote response, and counts the vote if it belongs to the current campaign.
     pub(super) fn on_vote_response(
         &mut self,
         from: NodeId,
@@ -712,7 +726,8 @@ impl Quorum {
         Some(oldest_needed.plus(self.settings.timeouts.voter_liveness_timeout()))
     }
 
-    /// Records a replica's fetch.
+    /// Records a replica's fetch: its time, which shows that a voter is alive, and the replica's progress. Only
+    /// [`REPLICAS_MAX`] replicas are tracked.
     pub(super) fn record_fetch(&mut self, from: NodeId, request: &FetchRequest) {
         let is_caught_up = request.log_end.end >= self.log_end();
         let is_voter = self.has_voter(from, request.directory_id);

@@ -78,6 +78,7 @@ impl Quorum {
         self.fetch_from_leader_if_ready(out);
     }
 
+    /// Sends a fetch to the leader if this follower is ready for more records. In any case, schedules the next attempt.
     pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<RaftOutput>) {
         let is_synced = self.durable_end_offset >= self.log_end()
             || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
@@ -333,6 +334,7 @@ impl Quorum {
         self.complete_fetches_where(out, |delayed| delayed.deadline <= now);
     }
 
+    /// Responds to the delayed fetches that are due, with records if the log has any for them.
     fn complete_fetches_where(
         &mut self,
         out: &mut Vec<RaftOutput>,
@@ -361,6 +363,7 @@ impl Quorum {
         }
     }
 
+    /// Adopts the epoch and leader in a fetch response, and then handles it according to whether its sender leads.
     pub(super) fn on_fetch_response(
         &mut self,
         from: NodeId,
@@ -447,6 +450,7 @@ impl Quorum {
 
         let is_keep_alive = following.complete_keep_alive(response.correlation);
         let is_latest_fetch = following.complete_fetch(leader, response.correlation);
+        // An outdated response shows a voter only that the leader was alive earlier, so it does not restart the timer.
         if is_latest_fetch || is_keep_alive || is_observer {
             following.deadline = deadline;
         }
@@ -519,24 +523,29 @@ impl Quorum {
         }
 
         if end < self.log_end() {
-            self.log.truncate(end);
-            self.durable_end_offset = self.durable_end_offset.min(end);
-
-            self.voters.truncate(end);
-            self.on_voters_changed();
-            let local_id = self.local_id();
-            if let Some(state) = self.voter_states.get_mut(&local_id) {
-                state.durable_end_offset = state.durable_end_offset.min(end);
-            }
-
-            out.push(RaftOutput::Truncate(end));
+            self.truncate_log(end, out);
         }
 
         self.fetch_from_leader_if_ready(out);
     }
 
+    /// Removes the records from `end` on, and everything that is derived from them.
+    fn truncate_log(&mut self, end: Offset, out: &mut Vec<RaftOutput>) {
+        self.log.truncate(end);
+        self.durable_end_offset = self.durable_end_offset.min(end);
+
+        self.voters.truncate(end);
+        self.on_voters_changed();
+        let local_id = self.local_id();
+        if let Some(state) = self.voter_states.get_mut(&local_id) {
+            state.durable_end_offset = state.durable_end_offset.min(end);
+        }
+
+        out.push(RaftOutput::Truncate(end));
+    }
+
     /// Validates fetched batches and, if all are complete, contiguous and in non-decreasing epoch order, adds them to
-    /// the log state. Voter records in them take effect immediately.
+    /// the log state and returns true. Voter records in them take effect immediately.
     fn accept_fetched_batches(&mut self, records: &[u8]) -> bool {
         // Work on copies, so that an invalid batch leaves the state unchanged.
         let mut log = self.log.clone();
@@ -544,25 +553,17 @@ impl Quorum {
 
         for batch in Batches::new(records) {
             let Ok(batch) = batch else { return false };
-            let header = &batch.header;
-
-            let is_contiguous =
-                header.base_offset == log.log_end() && header.next_offset() > log.log_end();
-            let allowed_epochs = log.last_epoch_end().epoch..=self.state.epoch;
-            if !is_contiguous
-                || !allowed_epochs.contains(&header.leader_epoch)
-                || batch.verify_crc().is_err()
-            {
+            if !continues_log(&batch, &log, self.state.epoch) {
                 return false;
             }
 
-            if header.is_control() {
+            if batch.header.is_control() {
                 let applied = apply_voter_records(&mut voters, &batch);
                 if applied.is_err() {
                     return false;
                 }
             }
-            log.append(header.leader_epoch, header.next_offset());
+            log.append(batch.header.leader_epoch, batch.header.next_offset());
         }
 
         self.log = log;
@@ -681,4 +682,13 @@ fn apply_voter_records(
             .map_err(|_| MalformedBatch)?;
     }
     Ok(())
+}
+
+/// Returns whether `batch` is intact, starts at the end of `log`, and has an epoch from the log's last to the current.
+fn continues_log(batch: &BatchView<'_>, log: &LogEpochs, current_epoch: LeaderEpoch) -> bool {
+    let header = &batch.header;
+    let is_contiguous = header.base_offset == log.log_end() && header.next_offset() > log.log_end();
+    let allowed_epochs = log.last_epoch_end().epoch..=current_epoch;
+
+    is_contiguous && allowed_epochs.contains(&header.leader_epoch) && batch.verify_crc().is_ok()
 }

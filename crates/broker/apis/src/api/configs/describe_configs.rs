@@ -167,7 +167,7 @@ fn topic_entries(
     name: &str,
 ) -> Result<Vec<ConfigEntry>, ApiError> {
     metadata::check_topic_name(name)
-        .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
+        .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))?;
     let Some(topic) = image.topics().by_name(name) else {
         let reason = format!("topic {name} does not exist");
         return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));

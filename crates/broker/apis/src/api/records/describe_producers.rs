@@ -55,7 +55,7 @@ fn describe_topic<'r>(
 fn check_topic(caller: &Caller, name: &str) -> Result<(), ApiError> {
     caller.check(Operation::Read, Resource::topic(name))?;
     metadata::check_topic_name(name)
-        .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))
+        .map_err(|error| ApiError::new(ErrorCode::InvalidTopicException, error.to_string()))
 }
 
 fn partition_response(

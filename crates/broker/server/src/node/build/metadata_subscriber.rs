@@ -93,19 +93,7 @@ impl MetadataDerivedSettings {
             self.authorization.on_metadata_update(image);
         }
 
-        if is_first {
-            let topics = image.config_resources(TOPIC_CONFIGS);
-            self.authorization.on_topic_configs_update(image, topics);
-        } else if !changes.configs.is_empty() || !changes.topic_layouts.is_empty() {
-            // A created or deleted topic counts even without a config change, because the call also reloads
-            // the topics that already have derived ACLs.
-            let topics = changes
-                .configs
-                .iter()
-                .filter(|(kind, _)| *kind == TOPIC_CONFIGS)
-                .map(|(_, name)| name.as_str());
-            self.authorization.on_topic_configs_update(image, topics);
-        }
+        self.update_derived_acls(image, changes, is_first);
 
         if is_first || changes.quotas {
             self.throttle.on_metadata_update(image);
@@ -132,11 +120,37 @@ impl MetadataDerivedSettings {
 
         // The limits include the other brokers' hosts, which may connect beyond `max.connections`.
         if has_new_broker_configs || changes.quotas || !changes.brokers.is_empty() {
-            match connection_limits(config, image) {
-                Ok(limits) => self.quotas.set_limits(limits),
-                Err(reason) => {
-                    tracing::error!(%reason, "invalid connection limits; keeping the current ones")
-                }
+            self.update_connection_limits(config, image);
+        }
+    }
+
+    /// Reloads the ACLs that are derived from the configs of topics.
+    fn update_derived_acls(
+        &self,
+        image: &MetadataImage,
+        changes: &MetadataChanges,
+        is_first: bool,
+    ) {
+        if is_first {
+            let topics = image.config_resources(TOPIC_CONFIGS);
+            self.authorization.on_topic_configs_update(image, topics);
+        } else if !changes.configs.is_empty() || !changes.topic_layouts.is_empty() {
+            // A created or deleted topic counts even without a config change, because the call also reloads
+            // the topics that already have derived ACLs.
+            let topics = changes
+                .configs
+                .iter()
+                .filter(|(kind, _)| *kind == TOPIC_CONFIGS)
+                .map(|(_, name)| name.as_str());
+            self.authorization.on_topic_configs_update(image, topics);
+        }
+    }
+
+    fn update_connection_limits(&self, config: &NodeConfig, image: &MetadataImage) {
+        match connection_limits(config, image) {
+            Ok(limits) => self.quotas.set_limits(limits),
+            Err(reason) => {
+                tracing::error!(%reason, "invalid connection limits; keeping the current ones")
             }
         }
     }
@@ -197,6 +211,7 @@ impl MetadataSubscriber {
 }
 
 impl MetadataListener for MetadataSubscriber {
+    /// Applies a new image to the settings, then to the partitions, and then to the components that use partitions.
     fn on_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
         let is_first = std::mem::take(&mut self.is_first);
         self.state_changes.on_metadata_update(image, changes);
@@ -247,22 +262,8 @@ fn connection_limits(
     let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
 
-    let mut per_ip_overrides = BTreeMap::new();
-    let mut per_host_overrides = Vec::new();
-    for entry in config::list_items(&value("max.connections.per.ip.overrides")) {
-        let Some((host, max)) = parse_connection_override(entry) else {
-            let message = format!(
-                "invalid entry `{entry}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT"
-            );
-            return Err(message.into());
-        };
-
-        if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
-            per_ip_overrides.insert(ip.to_canonical(), max);
-        } else {
-            per_host_overrides.push((host.to_owned(), max));
-        }
-    }
+    let (per_ip_overrides, per_host_overrides) =
+        parse_connection_overrides(&value("max.connections.per.ip.overrides"))?;
 
     let broker_hosts = image
         .brokers()
@@ -288,6 +289,32 @@ fn connection_limits(
             keys::QUOTA_WINDOW_SIZE_SECONDS,
         ),
     })
+}
+
+/// The connection limits of IP addresses, and those of host names.
+type ConnectionOverrides = (BTreeMap<IpAddr, usize>, Vec<(String, usize)>);
+
+/// Parses the value of `max.connections.per.ip.overrides`.
+fn parse_connection_overrides(list: &str) -> Result<ConnectionOverrides, ConfigError> {
+    let mut per_ip_overrides = BTreeMap::new();
+    let mut per_host_overrides = Vec::new();
+
+    for entry in config::list_items(list) {
+        let Some((host, max)) = parse_connection_override(entry) else {
+            let message = format!(
+                "invalid entry `{entry}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT"
+            );
+            return Err(message.into());
+        };
+
+        if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            per_ip_overrides.insert(ip.to_canonical(), max);
+        } else {
+            per_host_overrides.push((host.to_owned(), max));
+        }
+    }
+
+    Ok((per_ip_overrides, per_host_overrides))
 }
 
 /// Parses an `ADDRESS:COUNT` entry of `max.connections.per.ip.overrides`.

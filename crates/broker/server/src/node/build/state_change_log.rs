@@ -128,22 +128,7 @@ impl StateChangeLog {
 
         let groups = self.group_changes(&before, image, changes);
         let is_cluster_stopping = image.brokers().all(BrokerRegistration::is_shutting_down);
-        for (change, group) in groups.iter().take(MAX_GROUPS_PER_UPDATE) {
-            lines.extend(describe_group(*change, group, is_cluster_stopping));
-        }
-
-        let omitted: usize = groups
-            .values()
-            .skip(MAX_GROUPS_PER_UPDATE)
-            .map(|group| group.count)
-            .sum();
-        if omitted > 0 {
-            lines.push(LogLine {
-                is_warning: false,
-                text: format!("and {omitted} more leader and ISR changes"),
-            });
-        }
-
+        lines.extend(describe_groups(&groups, is_cluster_stopping));
         lines
     }
 
@@ -164,28 +149,40 @@ impl StateChangeLog {
                 continue;
             };
 
-            for (index, new) in changes.partitions_of(topic) {
-                let Some(old) = old_topic.partition(index) else {
-                    continue;
-                };
-                if old.partition_epoch == new.partition_epoch || !self.logs_partition(old, new) {
-                    continue;
-                }
-
-                let name = || format!("{}-{index}", topic.name());
-                for change in partition_changes(image, old, new) {
-                    tracing::debug!("{change} partition={} {}", name(), describe_state(new));
-
-                    let group = groups.entry(change).or_default();
-                    group.count += 1;
-                    if group.first.len() < MAX_EXAMPLES {
-                        group.first.push((name(), describe_state(new)));
-                    }
-                }
-            }
+            self.add_topic_changes(&mut groups, image, changes, old_topic, topic);
         }
 
         groups
+    }
+
+    /// Adds the changes of the partitions of one topic to their groups, and logs each at the debug level.
+    fn add_topic_changes(
+        &self,
+        groups: &mut BTreeMap<PartitionChange, ChangeGroup>,
+        image: &MetadataImage,
+        changes: &MetadataChanges,
+        old_topic: &metadata::TopicImage,
+        topic: &metadata::TopicImage,
+    ) {
+        for (index, new) in changes.partitions_of(topic) {
+            let Some(old) = old_topic.partition(index) else {
+                continue;
+            };
+            if old.partition_epoch == new.partition_epoch || !self.logs_partition(old, new) {
+                continue;
+            }
+
+            let name = || format!("{}-{index}", topic.name());
+            for change in partition_changes(image, old, new) {
+                tracing::debug!("{change} partition={} {}", name(), describe_state(new));
+
+                let group = groups.entry(change).or_default();
+                group.count += 1;
+                if group.first.len() < MAX_EXAMPLES {
+                    group.first.push((name(), describe_state(new)));
+                }
+            }
+        }
     }
 
     /// Returns whether this node is a controller, or has or had a replica of the partition.
@@ -268,6 +265,31 @@ fn describe_state(partition: &PartitionRegistration) -> String {
     )
 }
 
+/// Returns the lines for the most important groups, and one line that counts the changes of the others.
+fn describe_groups(
+    groups: &BTreeMap<PartitionChange, ChangeGroup>,
+    is_cluster_stopping: bool,
+) -> Vec<LogLine> {
+    let mut lines = Vec::new();
+    for (change, group) in groups.iter().take(MAX_GROUPS_PER_UPDATE) {
+        lines.extend(describe_group(*change, group, is_cluster_stopping));
+    }
+
+    let omitted: usize = groups
+        .values()
+        .skip(MAX_GROUPS_PER_UPDATE)
+        .map(|group| group.count)
+        .sum();
+    if omitted > 0 {
+        lines.push(LogLine {
+            is_warning: false,
+            text: format!("and {omitted} more leader and ISR changes"),
+        });
+    }
+
+    lines
+}
+
 /// Returns one line for each partition of a small group, or one shared line for a large group.
 fn describe_group(
     change: PartitionChange,
@@ -309,37 +331,40 @@ fn describe_broker(
     let was_active = old.is_some_and(|old| !old.is_fenced());
     let was_shutting_down = old.is_some_and(BrokerRegistration::is_shutting_down);
     let is_new_process = old.map(BrokerRegistration::epoch) != new.map(BrokerRegistration::epoch);
-    let line = |is_warning: bool, event: &str| LogLine {
-        is_warning,
-        text: format!("{event} broker={node}"),
+    let info = |event: &str| {
+        Some(LogLine {
+            is_warning: false,
+            text: format!("{event} broker={node}"),
+        })
+    };
+    let warning = |event: &str| {
+        Some(LogLine {
+            is_warning: true,
+            text: format!("{event} broker={node}"),
+        })
     };
 
     let Some(new) = new else {
-        return Some(line(false, "broker unregistered"));
+        return info("broker unregistered");
     };
+
     if was_active && is_new_process {
-        return Some(line(
-            true,
-            "broker fenced: a new process registered with its ID",
-        ));
-    }
-
-    if was_active && new.is_fenced() {
+        warning("broker fenced: a new process registered with its ID")
+    } else if was_active && new.is_fenced() {
         if was_shutting_down || new.is_shutting_down() {
-            return Some(line(false, "broker fenced: it shut down"));
+            info("broker fenced: it shut down")
+        } else {
+            warning(
+                "broker fenced: it exited or missed heartbeats (the active controller logs which)",
+            )
         }
-        let event =
-            "broker fenced: it exited or missed heartbeats (the active controller logs which)";
-        return Some(line(true, event));
+    } else if !was_active && !new.is_fenced() {
+        info("broker unfenced")
+    } else if !was_shutting_down && new.is_shutting_down() {
+        info("broker started a controlled shutdown")
+    } else {
+        None
     }
-
-    if !was_active && !new.is_fenced() {
-        return Some(line(false, "broker unfenced"));
-    }
-    if new.is_shutting_down() && !was_shutting_down {
-        return Some(line(false, "broker started a controlled shutdown"));
-    }
-    None
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use protocol::mirror::MirrorLag;
 use std::fmt::Display;
 use telemetry::PrometheusWriter;
 
+/// Writes the state of every mirror, and the progress of those that are not finished.
 pub(super) fn write_mirror_metrics(
     broker: &Broker,
     image: &MetadataImage,
@@ -22,6 +23,11 @@ pub(super) fn write_mirror_metrics(
             .map(|(name, state)| ([name as _, state as _], 1)),
     );
 
+    write_progress_metrics(broker, image, out);
+}
+
+/// Writes the problems, the recovery point and the lag of each unfinished mirror that has progress to report.
+fn write_progress_metrics(broker: &Broker, image: &MetadataImage, out: &mut PrometheusWriter) {
     let mut progress_by_mirror = Vec::new();
     for mirror in image.mirrors().filter(|mirror| !mirror.state.is_finished()) {
         let description = broker.mirrors.describe(mirror);

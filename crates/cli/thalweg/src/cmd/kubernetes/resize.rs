@@ -77,7 +77,8 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
 
     // Plan for every broker before changing anything, so that an impossible request leaves the cluster as it was.
     for broker in &leaving {
-        plan_drain(&cluster, *broker).map_err(|reason| cannot_remove(*broker, &reason))?;
+        plan_drain(&cluster, *broker)
+            .map_err(|error| cannot_remove(*broker, &error.to_string()))?;
     }
 
     // Only a running broker accepts the config change that cordons it.
@@ -321,7 +322,8 @@ async fn move_replicas_off(
     signals: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
     let cluster = load_for_drain(admin, args.size.brokers).await?;
-    let moves = plan_drain(&cluster, broker).map_err(|reason| cannot_remove(broker, &reason))?;
+    let moves =
+        plan_drain(&cluster, broker).map_err(|error| cannot_remove(broker, &error.to_string()))?;
     if moves.is_empty() {
         return Ok(());
     }
