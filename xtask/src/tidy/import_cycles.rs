@@ -17,8 +17,6 @@ const CRATES_WITH_ROOT_CYCLES: &[&str] = &[
     "crates/broker/coordinator-runtime",
     "crates/broker/mirror-runtime",
     "crates/broker/partition",
-    "crates/kraft/controller",
-    "crates/kraft/raft-runtime",
 ];
 
 /// The keywords that precede the name of an item.

@@ -17,6 +17,7 @@ mod metrics_scrape;
 mod on_demand_threads;
 mod pending_listeners;
 mod service_host;
+mod start_error;
 mod state;
 mod stepped_node;
 mod stop_signal;
@@ -25,8 +26,11 @@ mod threads;
 mod unclean_recovery;
 mod worker_pools;
 
+use crate::node::dirs::all_log_dirs_failed_error;
+use crate::node::interval::SHORT_TICK_INTERVAL;
 use crate::node::lifecycle::{HEARTBEAT_VERSION, RegistrationRequests};
 use crate::node::metrics_http::MonitoredNode;
+use crate::node::on_demand_threads::join_thread;
 use apis::Broker;
 use apis::request::liveness;
 use apis::request::schemas::RecordSchemas;
@@ -36,7 +40,7 @@ use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ConnectionQuotas, ShutdownTrigger};
 use on_demand_threads::OnDemandThread;
 use partition::flush::{flush_logs_for_shutdown, write_offset_checkpoint};
-use partition_log::{CleanShutdownMarker, LogError, checkpoint_name};
+use partition_log::{CleanShutdownMarker, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,13 +49,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use stop_signal::StopSignal;
 use telemetry::{HardLimit, ServiceStatus};
-use threads::SHORT_TICK_INTERVAL;
 use tokio::sync::oneshot;
-use types::{ApiError, MonotonicTime, NodeId};
+use types::{MonotonicTime, NodeId};
 
 pub use environment::{NetworkMode, NodeEnvironment, SequentialExecutor, TieredStorageDeps};
 use node_context::lifecycle_stage;
 pub use service_host::ServiceHost;
+pub use start_error::StartError;
 pub use stepped_node::{SteppedConnection, SteppedNode};
 
 /// How long a stopping node waits for in-flight responses.
@@ -61,42 +65,6 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long controlled shutdown waits while there is no active controller. It is shorter than the normal timeout,
 /// because the other nodes may be stopping too.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
-
-/// The reason a node failed to start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// A log directory or its contents could not be used.
-    #[error(transparent)]
-    Log(#[from] LogError),
-    /// The controller rejected this broker.
-    #[error("the controller rejected this broker: {0}")]
-    Rejected(#[from] ApiError),
-    /// A listener could not be bound.
-    #[error("failed to bind listener {listener} to {address}: {source}")]
-    Bind {
-        /// The listener's name.
-        listener: String,
-        /// The address to bind.
-        address: String,
-        /// The operating system error.
-        source: std::io::Error,
-    },
-    /// A thread or an event loop could not be created.
-    #[error("failed to start the node's threads: {0}")]
-    Threads(std::io::Error),
-    /// The log directories are inconsistent with each other or with the configuration.
-    #[error("{0}")]
-    Configuration(String),
-    /// The node has halted after a fatal error, so its logs are not marked as cleanly shut down.
-    #[error("{0}")]
-    Halted(String),
-}
-
-impl From<partition_log::DiskError> for StartError {
-    fn from(error: partition_log::DiskError) -> Self {
-        StartError::Log(error.into())
-    }
-}
 
 /// A running node.
 pub struct Node {
@@ -568,19 +536,6 @@ fn failure_reason(broker: &Broker) -> Option<String> {
     all_log_dirs_failed_error(&broker.context.config, &broker.replica_manager.log_dirs)
 }
 
-/// Returns an error message if every directory in `log.dirs` has failed. A separate metadata log directory does not
-/// count, because it cannot hold partitions.
-fn all_log_dirs_failed_error(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String> {
-    for handle in handles {
-        let holds_partitions = config.log_dirs.iter().any(|path| path == handle.dir.path());
-        if holds_partitions && !handle.is_offline() {
-            return None;
-        }
-    }
-
-    Some("all log directories have failed".to_owned())
-}
-
 /// Tells the controller that the broker is shutting down, so that no more requests are routed to it.
 fn request_fencing(broker: &Broker) -> Result<(), StartError> {
     if !broker.context.config.roles.broker {
@@ -665,10 +620,4 @@ fn mark_clean_shutdown(
 
     dir.mark_clean_shutdown(marker)?;
     Ok(())
-}
-
-fn join_thread(thread: JoinHandle<()>) {
-    if thread.join().is_err() {
-        tracing::error!("a thread of the node panicked");
-    }
 }

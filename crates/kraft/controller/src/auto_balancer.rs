@@ -18,19 +18,19 @@
 //! The balancer writes no state to the metadata, because brokers throttle added replicas by themselves while it is
 //! enabled. A new controller treats the reassignments of its predecessor like an operator's.
 
+mod broker_status;
 mod changes;
 mod planning;
 
+use crate::auto_balancer::broker_status::BrokerStatus;
 use crate::load_report::{LoadReport, LoadSummary};
 use balancer::{PlannedReassignment, Reason, Schedule};
 use changes::{can_start, find_partition, target_replicas};
-use metadata::{
-    BrokerRegistration, MetadataImage, PartitionCondition, PartitionRegistration, Topics,
-};
+use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, Topics};
 use planning::{PlanInput, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use types::{BrokerEpoch, MonotonicTime, NodeId};
+use types::{MonotonicTime, NodeId};
 
 pub use changes::BalancerChange;
 
@@ -132,45 +132,6 @@ impl fmt::Display for PauseReason {
                 "broker {node} does not report its load; check that it runs Thalweg with the same thalweg.balancer \
                  configs as the controller"
             ),
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum BrokerStatus {
-    Online {
-        epoch: BrokerEpoch,
-        is_cordoned: bool,
-    },
-    Offline {
-        since: MonotonicTime,
-    },
-    Dead,
-}
-
-impl BrokerStatus {
-    /// Returns the status of `broker` at time `now`, given its status in the previous step.
-    fn next(
-        previous: Option<Self>,
-        broker: &BrokerRegistration,
-        now: MonotonicTime,
-        settings: &BalancerSettings,
-    ) -> Self {
-        if !broker.is_fenced() && !broker.is_shutting_down() {
-            return Self::Online {
-                epoch: broker.epoch(),
-                is_cordoned: broker.is_cordoned(),
-            };
-        }
-
-        match previous {
-            Some(Self::Online { .. }) | None => Self::Offline { since: now },
-            Some(Self::Offline { since })
-                if now < since.plus_millis(settings.dead_broker_timeout_ms) =>
-            {
-                Self::Offline { since }
-            }
-            Some(Self::Offline { .. } | Self::Dead) => Self::Dead,
         }
     }
 }
@@ -431,7 +392,7 @@ impl AutoBalancer {
             let previous = self.brokers.get(&broker.node()).copied();
             statuses.insert(
                 broker.node(),
-                BrokerStatus::next(previous, broker, now, settings),
+                BrokerStatus::next(previous, broker, now, settings.dead_broker_timeout_ms),
             );
         }
         statuses

@@ -19,8 +19,8 @@
 
 use crate::disk_health::DiskHealth;
 use crate::partition_change::PartitionChangeSpec;
+use crate::recovery_state::RecoveryState;
 use crate::resource_types::TOPIC_RESOURCE_TYPE;
-use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{
     BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration,

@@ -4,7 +4,7 @@ use crate::partition_change::{
     LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change,
 };
 use crate::resource_types::TOPIC_RESOURCE_TYPE;
-use crate::sweep::first_partition;
+use crate::sweep_position::first_partition;
 use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord, error_fields};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;

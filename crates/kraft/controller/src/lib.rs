@@ -32,12 +32,16 @@ mod mirrors;
 mod partition_change;
 mod placement;
 mod reassignments;
+mod recovery_choice;
+mod recovery_state;
 mod request_context;
 mod requests;
 mod resource_types;
 mod restore;
 mod scram;
+mod settings;
 mod sweep;
+mod sweep_position;
 mod tokens;
 mod topic_policy;
 mod topics;
@@ -57,14 +61,15 @@ pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_P
 pub use metadata::{is_thalweg_incarnation, new_incarnation_id};
 pub use metadata_recovery::{MAX_METADATA_RECOVERIES, metadata_recovery_records};
 pub use mirrors::merged_mirror_settings;
+pub use recovery_choice::RecoveryBlocker;
+pub use recovery_state::RecoveryEvent;
 pub use request_context::ChargeMutationQuota;
 pub use request_context::ControllerRequestContext;
 pub use requests::{ControllerRequest, UNLIMITED_QUOTA};
 pub use scram::scram_record;
+pub use settings::{DelegationTokenConfig, Settings};
 pub use sweep::PARTITION_CHANGES_PER_BATCH;
-pub use tokens::DelegationTokenConfig;
 pub use topic_policy::ActiveTopicPolicy;
-pub use unclean_recovery::{RecoveryBlocker, RecoveryEvent};
 
 use disk_health::DiskHealth;
 use metadata::{ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};
@@ -77,11 +82,11 @@ use protocol::messages::no_op_record::NoOpRecord;
 use protocol::messages::producer_ids_record::ProducerIdsRecord;
 use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::metadata_record::MetadataRecord;
+use recovery_state::RecoveryState;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use sweep::PartitionSweep;
+use sweep_position::PartitionSweep;
 use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId, Offset, SeededRng, Uuid};
-use unclean_recovery::RecoveryState;
 
 /// Number of producer IDs allocated to a broker at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
@@ -117,32 +122,6 @@ pub struct ResponseProgress<R> {
     pub response: R,
     /// Whether the last part has been handled.
     pub is_complete: bool,
-}
-
-/// The settings of a controller.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The id of this controller's node.
-    pub node_id: NodeId,
-    /// The cluster's id.
-    pub cluster_id: String,
-    /// num.partitions.
-    pub num_partitions: i32,
-    /// default.replication.factor.
-    pub default_replication_factor: i16,
-    /// delete.topic.enable.
-    pub delete_topic_enable: bool,
-    /// broker.session.timeout.ms.
-    pub session_timeout_ms: i64,
-    /// thalweg.unclean.recovery.timeout.ms.
-    pub unclean_recovery_timeout_ms: i64,
-    /// The maximum number of partition changes that the controller computes at a time for a failover, a registration,
-    /// AlterPartition or ElectLeaders. At least 1.
-    pub partition_changes_per_batch: usize,
-    /// The node's static configs, which topics fall back to.
-    pub node_configs: BTreeMap<String, String>,
-    /// Delegation token settings, if tokens are enabled.
-    pub tokens: Option<DelegationTokenConfig>,
 }
 
 /// Recovery mechanisms that a test can disable, to prove that it detects the failures that they prevent.

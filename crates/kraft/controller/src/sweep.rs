@@ -16,49 +16,19 @@
 //! it has left every ISR.
 
 use crate::partition_change::PartitionChangeSpec;
+use crate::sweep_position::{PartitionSweep, SweepPhase, first_partition};
 use crate::{Controller, VersionedRecord};
 use metadata::is_thalweg_incarnation;
 use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
 use std::sync::Arc;
 use types::{NodeId, Offset, TopicPartition};
 
-/// The default of [`Settings::partition_changes_per_batch`](crate::Settings::partition_changes_per_batch).
+/// The default of [`Settings::partition_changes_per_batch`](crate::settings::Settings::partition_changes_per_batch).
 pub const PARTITION_CHANGES_PER_BATCH: usize = 2_500;
 /// The number of topics and partitions that a batch may inspect for each change that it may compute.
 const VISITS_PER_CHANGE: usize = 20;
 /// The sweep pauses while this many batches are uncommitted.
 const MAX_UNCOMMITTED_BATCHES: usize = 4;
-
-/// Returns the position that precedes all partitions, at which a pass over them starts.
-pub(crate) fn first_partition() -> TopicPartition {
-    TopicPartition::new("", 0)
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SweepPhase {
-    Leaders,
-    Leaderless,
-    Followers,
-}
-
-impl SweepPhase {
-    /// Returns the phase that follows this one, or `None` after the last.
-    fn next(self) -> Option<Self> {
-        match self {
-            Self::Leaders => Some(Self::Leaderless),
-            Self::Leaderless => Some(Self::Followers),
-            Self::Followers => None,
-        }
-    }
-}
-
-/// The position of a sweep in progress.
-#[derive(Debug)]
-pub(crate) struct PartitionSweep {
-    phase: SweepPhase,
-    /// The partition at which the phase continues.
-    next: TopicPartition,
-}
 
 /// The records of one batch, and the work that it may still do.
 struct SweepBatch {

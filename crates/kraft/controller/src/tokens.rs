@@ -1,7 +1,7 @@
 //! Creates, renews and expires delegation tokens, and removes expired ones (KIP-48, KIP-373). Responses match Kafka's.
 
+use crate::settings::DelegationTokenConfig;
 use crate::{Controller, ControllerRequestContext, ControllerResult, VersionedRecord};
-use auth::TokenKey;
 use authorizer::Principal;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
@@ -24,17 +24,6 @@ const PRINCIPAL_BYTES_MAX: usize = 2_048;
 const USER_PRINCIPAL_TYPE: &str = "User";
 /// First CreateDelegationToken version whose response includes the token's requester.
 const REQUESTER_MIN_VERSION: i16 = 3;
-
-/// The configs of delegation tokens.
-#[derive(Clone, Debug)]
-pub struct DelegationTokenConfig {
-    /// delegation.token.secret.key.
-    pub key: TokenKey,
-    /// delegation.token.max.lifetime.ms.
-    pub lifetime_ms_max: i64,
-    /// `delegation.token.expiry.time.ms`: how long a token is valid without renewal.
-    pub expiry_time_ms: i64,
-}
 
 impl Controller {
     /// Handles CreateDelegationToken. The token's owner is the requester, unless the request specifies another.

@@ -4,170 +4,30 @@
 //! It also elects the eligible leader replicas of Thalweg brokers. One that has not crashed leads as soon as it has
 //! reported its log. One that has crashed is a witness, whose log is compared with the others first.
 //!
-//! Brokers report the log of every leaderless partition, and damage whenever they find it. The state in this module is
+//! Brokers report the log of every leaderless partition, and damage whenever they find it. This state is
 //! not stored in the metadata log. After a controller failover, brokers send their reports again, and the known
-//! witnesses (see `choice`) are the ELR and the last known leader. A new controller may wait longer, but it elects no
-//! worse.
+//! witnesses (see `recovery_choice`) are the ELR and the last known leader. A new controller may wait longer, but it
+//! elects no worse.
 
-mod choice;
 mod operator;
 
 use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
-use crate::sweep::first_partition;
+use crate::recovery_choice::{Presence, ReplicaState, choose};
+use crate::recovery_state::RecoveryEvent;
 use crate::{Controller, ControllerResult, VersionedRecord};
-use choice::{Choice, Presence, ReplicaState, choose};
 use metadata::is_thalweg_incarnation;
 use metadata::{
-    BrokerRegistration, MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage,
-    Topics, is_online_dir,
+    MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir,
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{BrokerEpoch, MonotonicTime, NodeId, TopicPartition, Uuid};
 
-pub use choice::RecoveryBlocker;
-
-/// The longest time between two checks of the leaderless partitions. A report or a broker change triggers one sooner.
-const CHECK_INTERVAL_MS: i64 = 2_000;
 /// The maximum number of partitions that one call checks. The next call continues with the remaining partitions.
 const MAX_PARTITIONS_PER_CALL: usize = 5_000;
-
-/// A change in the recovery of a partition, for the operator's log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecoveryEvent {
-    /// A replica outside the ISR and the ELR was elected.
-    Elected {
-        /// The new leader.
-        leader: NodeId,
-        /// The log end offset that each replica reported.
-        log_end_offsets: Vec<(i32, i64)>,
-    },
-    /// The partition stays offline.
-    Blocked(RecoveryBlocker),
-}
-
-/// The active controller's knowledge about partitions that are, or may soon be, without a leader.
-#[derive(Debug)]
-pub(crate) struct RecoveryState {
-    partitions: BTreeMap<(Uuid, i32), PartitionRecovery>,
-    /// The brokers that have registered and have not been unfenced since.
-    starting: BTreeSet<NodeId>,
-    pub(crate) activated_at: MonotonicTime,
-    /// Whether this node had no contact with an earlier active controller, as after a power cut.
-    pub(crate) is_cold_start: bool,
-    /// The time of the latest call to [`Controller::recover_partitions`].
-    now: MonotonicTime,
-    /// When the leaderless partitions are checked next. `None` if a check is due.
-    next_check: Option<MonotonicTime>,
-    /// The partition at which the check in progress continues.
-    resume_at: Option<TopicPartition>,
-}
-
-impl RecoveryState {
-    pub(crate) fn new(now: MonotonicTime) -> Self {
-        Self {
-            partitions: BTreeMap::new(),
-            starting: BTreeSet::new(),
-            activated_at: now,
-            is_cold_start: false,
-            now,
-            next_check: None,
-            resume_at: None,
-        }
-    }
-
-    /// Returns the partition at which the check in progress continues, or starts a new check if one is due. A new check
-    /// first forgets the deleted topics.
-    fn start_or_resume_check(&mut self, topics: &Topics) -> Option<TopicPartition> {
-        if self.resume_at.is_some() {
-            return self.resume_at.take();
-        }
-        if self.next_check.is_some_and(|due| self.now < due) {
-            return None;
-        }
-
-        self.next_check = Some(self.now.plus_millis(CHECK_INTERVAL_MS));
-        self.partitions
-            .retain(|(topic_id, _), _| topics.by_id(*topic_id).is_some());
-        Some(first_partition())
-    }
-}
-
-#[derive(Debug, Default)]
-struct PartitionRecovery {
-    /// The replicas that left the ISR and the ELR after the partition stopped committing records.
-    witnesses: BTreeSet<NodeId>,
-    /// The replicas that have reported the loss of committed records, or are about to discard their log.
-    lost: BTreeSet<NodeId>,
-    /// The reports for the current leader epoch, each with the epoch of the broker that sent it.
-    reports: BTreeMap<NodeId, (BrokerEpoch, LogReport)>,
-    /// Since when a leader could have been elected, had the controller not waited for further reports.
-    waiting_since: Option<MonotonicTime>,
-    /// The latest blocker that was returned as an event.
-    blocker: Option<RecoveryBlocker>,
-}
-
-impl PartitionRecovery {
-    /// Accepts `choice`, unless it awaits further reports and the wait has not timed out. Returns an event for an
-    /// election or a new blocker.
-    fn decide(
-        &mut self,
-        choice: Result<Choice, RecoveryBlocker>,
-        now: MonotonicTime,
-        timeout_ms: i64,
-    ) -> (LastResort, Option<RecoveryEvent>) {
-        let choice = match choice {
-            Ok(choice) => choice,
-            Err(blocker) => return (LastResort::Deferred, self.set_blocker(blocker)),
-        };
-
-        let waiting_since = *self.waiting_since.get_or_insert(now);
-        let deadline = waiting_since.plus_millis(timeout_ms);
-        if !choice.awaited.is_empty() && now < deadline {
-            return (LastResort::Deferred, None);
-        }
-
-        let log_end_offsets = self
-            .reports
-            .iter()
-            .map(|(node, (_, report))| (node.0, report.log_end.0));
-        let event = RecoveryEvent::Elected {
-            leader: choice.leader,
-            log_end_offsets: log_end_offsets.collect(),
-        };
-        (LastResort::Elect(choice.leader), Some(event))
-    }
-
-    /// Forgets the witnesses and reports that a partition change has invalidated.
-    fn forget_outdated(&mut self, before: &PartitionRegistration, after: &PartitionRegistration) {
-        self.witnesses.retain(|node| {
-            // A replica in another log directory may have been re-created empty.
-            let has_same_dir = after.directory_of(*node) == before.directory_of(*node);
-            has_same_dir && after.replicas.contains(node)
-        });
-
-        // A report is valid only for the leader epoch in which it was created.
-        if after.leader_epoch != before.leader_epoch {
-            self.reports.clear();
-            self.waiting_since = None;
-            self.blocker = None;
-        }
-    }
-
-    /// Ends the wait for reports. Returns an event unless `blocker` is the one that was last reported.
-    fn set_blocker(&mut self, blocker: RecoveryBlocker) -> Option<RecoveryEvent> {
-        self.waiting_since = None;
-        if self.blocker.as_ref() == Some(&blocker) {
-            return None;
-        }
-
-        self.blocker = Some(blocker.clone());
-        Some(RecoveryEvent::Blocked(blocker))
-    }
-}
 
 impl Controller {
     /// Applies a record to the image, and updates the recovery state.
@@ -181,32 +41,11 @@ impl Controller {
             }
         }
 
-        self.track_brokers_and_configs(record);
+        self.recovery.track_brokers_and_configs(record);
         self.image.apply(record, &mut MetadataChanges::default());
 
         if let Some((key, before)) = changed_partition {
             self.track_witnesses(key, &before);
-        }
-    }
-
-    /// Updates the recovery state for a record that concerns a broker or a config.
-    fn track_brokers_and_configs(&mut self, record: &MetadataRecord<'_>) {
-        match record {
-            MetadataRecord::RegisterBroker(broker) => {
-                self.recovery.starting.insert(NodeId(broker.broker_id));
-            }
-            MetadataRecord::BrokerRegistrationChange(change) => {
-                self.recovery.starting.remove(&NodeId(change.broker_id));
-                // The change may allow an election, so check the leaderless partitions without delay.
-                self.recovery.next_check = None;
-            }
-            // With a lower minimum, a leader can commit records that the witnesses do not have.
-            MetadataRecord::Config(config) if config.name == "min.insync.replicas" => {
-                for recovery in self.recovery.partitions.values_mut() {
-                    recovery.witnesses.clear();
-                }
-            }
-            _ => {}
         }
     }
 
@@ -226,7 +65,7 @@ impl Controller {
         };
 
         let dropped = dropped_candidates(before, after);
-        if dropped.is_empty() && !self.recovery.partitions.contains_key(&key) {
+        if dropped.is_empty() && !self.recovery.is_tracked(key) {
             return;
         }
 
@@ -237,17 +76,15 @@ impl Controller {
         let has_unclean_leader = has_leader && !is_candidate(before, after.leader);
         // Once the partition commits records again, the witnesses no longer have all of them.
         if (has_leader && can_commit) || has_unclean_leader {
-            self.recovery.partitions.remove(&key);
+            self.recovery.forget(key);
             return;
         }
 
-        let after = after.clone();
-        let recovery = self.recovery.partitions.entry(key).or_default();
         // A replica that is dropped while the ISR is large enough to commit can miss later records.
-        if !can_commit {
-            recovery.witnesses.extend(dropped);
-        }
-        recovery.forget_outdated(before, &after);
+        let new_witnesses = if can_commit { Vec::new() } else { dropped };
+        let after = after.clone();
+        self.recovery
+            .update_witnesses(key, new_witnesses, before, &after);
     }
 
     /// Stores a broker's log reports, and returns the records that remove its damaged replicas from the ISR and ELR.
@@ -296,13 +133,10 @@ impl Controller {
             partition.leader == NodeId::NONE && partition.leader_epoch == report.leader_epoch;
 
         if has_lost_records {
-            let recovery = self.recovery.partitions.entry(key).or_default();
-            recovery.lost.insert(node);
+            self.recovery.record_loss(key, node);
         }
         if is_current {
-            let recovery = self.recovery.partitions.entry(key).or_default();
-            recovery.reports.insert(node, (epoch, report));
-            self.recovery.next_check = None;
+            self.recovery.add_report(node, epoch, report);
         }
 
         change.map(|record| self.partition_record(key, record))
@@ -367,10 +201,12 @@ impl Controller {
         &mut self,
         now: MonotonicTime,
     ) -> ControllerResult<Vec<(TopicPartition, RecoveryEvent)>> {
-        self.recovery.now = now;
         let mut result = ControllerResult::response_only(Vec::new());
 
-        let Some(first) = self.recovery.start_or_resume_check(self.image.topics()) else {
+        let Some(first) = self
+            .recovery
+            .start_or_resume_check(now, self.image.topics())
+        else {
             return result;
         };
 
@@ -380,8 +216,8 @@ impl Controller {
             .partitions_in_from(PartitionCondition::Leaderless, first);
         for (checked, (topic, index, partition)) in leaderless.enumerate() {
             if checked == MAX_PARTITIONS_PER_CALL {
-                self.recovery.resume_at =
-                    Some(TopicPartition::new(Arc::clone(topic.name()), index));
+                let next = TopicPartition::new(Arc::clone(topic.name()), index);
+                self.recovery.suspend_check(next);
                 break;
             }
 
@@ -437,8 +273,7 @@ impl Controller {
 
         let choice = choose(&replicas, elect);
         let timeout_ms = self.settings.unclean_recovery_timeout_ms;
-        let recovery = self.recovery.partitions.entry(key).or_default();
-        recovery.decide(choice, self.recovery.now, timeout_ms)
+        self.recovery.decide(key, choice, timeout_ms)
     }
 
     /// Returns whether elections from outside the ISR and ELR are based on log reports. Otherwise they follow Kafka's
@@ -463,29 +298,24 @@ impl Controller {
         key: (Uuid, i32),
         partition: &PartitionRegistration,
     ) -> Vec<ReplicaState<'_>> {
-        let recovery = self.recovery.partitions.get(&key);
-
         let mut replicas = Vec::new();
         for node in &partition.replicas {
-            replicas.push(self.replica_state(partition, *node, recovery));
+            replicas.push(self.replica_state(key, partition, *node));
         }
 
         replicas.sort_by_key(|replica| !partition.last_known_elr.contains(&replica.node));
         replicas
     }
 
-    fn replica_state<'r>(
+    /// Combines the metadata with what is known about the log of the replica on `node`.
+    fn replica_state(
         &self,
+        key: (Uuid, i32),
         partition: &PartitionRegistration,
         node: NodeId,
-        recovery: Option<&'r PartitionRecovery>,
-    ) -> ReplicaState<'r> {
-        let broker_epoch = self.image.broker(node).map(BrokerRegistration::epoch);
-        let report = match recovery.and_then(|recovery| recovery.reports.get(&node)) {
-            // If the broker has restarted since its report, the log may have changed.
-            Some((report_epoch, report)) if Some(*report_epoch) == broker_epoch => Some(report),
-            _ => None,
-        };
+    ) -> ReplicaState<'_> {
+        let broker = self.image.broker(node);
+        let report = broker.and_then(|broker| self.recovery.report(key, broker));
 
         // The metadata may not say yet that the log directory is lost. There is nothing to wait for, or to elect.
         let has_no_log = report.is_some_and(|report| report.condition == LogCondition::Absent);
@@ -495,8 +325,8 @@ impl Controller {
             self.presence(partition, node)
         };
 
-        let has_lost_records = recovery.is_some_and(|recovery| recovery.lost.contains(&node));
-        let is_tracked = recovery.is_some_and(|recovery| recovery.witnesses.contains(&node));
+        let has_lost_records = self.recovery.has_lost_records(key, node);
+        let is_tracked = self.recovery.is_witness(key, node);
         // A reported loss removes a replica from the two lists in the metadata, but not from the tracked witnesses.
         let is_witness = partition.elr.contains(&node)
             || partition.last_known_elr.contains(&node)
@@ -530,7 +360,7 @@ impl Controller {
             return Presence::Offline;
         }
 
-        if self.recovery.starting.contains(&node) {
+        if self.recovery.is_starting(node) {
             return Presence::Starting;
         }
 
@@ -538,7 +368,7 @@ impl Controller {
             .last_heartbeat(node)
             .unwrap_or(self.recovery.activated_at);
         let deadline = last_contact.plus_millis(self.settings.unclean_recovery_timeout_ms);
-        if self.recovery.now < deadline {
+        if self.recovery.now() < deadline {
             Presence::RecentlySeen
         } else {
             Presence::Offline

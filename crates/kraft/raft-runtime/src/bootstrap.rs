@@ -1,6 +1,6 @@
 //! Formats a node's log directories. [`load`](crate::load()) reads the bootstrap snapshot that this writes.
 
-use crate::METADATA_DIR;
+use crate::names::METADATA_DIR;
 use controller::VersionedRecord;
 use metadata::{METADATA_VERSION, MetadataVersion};
 use partition_log::{Disk, DiskError, MetaProperties};

@@ -6,52 +6,18 @@
 use crate::snapshot_file::read_chunk;
 use crate::{LockedQuorumState, MetadataQuorum};
 use log_dirs::OperationTracker;
-use parking_lot::Mutex;
 use partition_log::{DiskError, LogError, OpenMode, ReadError};
 use raft::{LogEpochs, SnapshotId, SnapshotReader};
 use record::Batches;
-use std::sync::atomic::{AtomicBool, Ordering};
 use types::Offset;
 
 /// Maximum number of log bytes in one response, however many the replica requests.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 
-/// The damage that is known or must be looked for.
-#[derive(Default)]
-pub(crate) struct LogDamage {
-    /// The highest offset that cannot be served.
-    offset: Mutex<Option<Offset>>,
-    /// Whether a replica has started to fetch a snapshot since the newest one was verified.
-    is_snapshot_check_due: AtomicBool,
-}
-
-impl LogDamage {
-    pub(crate) fn on_snapshot_requested(&self) {
-        self.is_snapshot_check_due.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether there is damage that `snapshot` would replace.
-    pub(crate) fn is_covered_by(&self, snapshot: SnapshotId) -> bool {
-        self.offset
-            .lock()
-            .is_some_and(|offset| offset < snapshot.end_offset)
-    }
-
-    pub(crate) fn on_replaced_by(&self, snapshot: SnapshotId) {
-        let mut damaged_offset = self.offset.lock();
-        if let Some(offset) = *damaged_offset
-            && offset < snapshot.end_offset
-        {
-            *damaged_offset = None;
-        }
-    }
-}
-
 impl MetadataQuorum {
     /// Returns whether [`MetadataQuorum::snapshot_if_due`] should be called now, to look for damage or to repair it.
     pub fn is_repair_due(&self) -> bool {
-        self.damage.is_snapshot_check_due.load(Ordering::Relaxed)
-            || self.damage.offset.lock().is_some()
+        self.damage.needs_attention()
     }
 
     /// Reads intact batches, starting with the one that has `offset`. If that batch is damaged, reports the damage and
@@ -74,7 +40,7 @@ impl MetadataQuorum {
         };
 
         // Only a closed segment can be deleted once the snapshot covers it.
-        let is_first_damage = self.damage.offset.lock().is_none();
+        let is_first_damage = !self.damage.is_known();
         if is_first_damage {
             inner.log.roll()?;
         }
@@ -84,10 +50,7 @@ impl MetadataQuorum {
 
     /// Verifies the newest snapshot if a replica has requested one. A replica cannot report that it is corrupt.
     pub(crate) fn verify_served_snapshot(&self, operations: &OperationTracker) {
-        let is_check_due = self
-            .damage
-            .is_snapshot_check_due
-            .swap(false, Ordering::Relaxed);
+        let is_check_due = self.damage.take_snapshot_check();
         if !is_check_due {
             return;
         }
@@ -131,12 +94,10 @@ impl MetadataQuorum {
     }
 
     fn report_damage(&self, offset: Offset, reason: &str) {
-        let mut damaged_offset = self.damage.offset.lock();
-        if Some(offset) > *damaged_offset {
-            *damaged_offset = Some(offset);
+        let is_new = self.damage.record(offset);
+        if is_new {
             tracing::error!(dir = %self.dir.display(), %offset, reason, "the metadata log is damaged; replacing the damaged part with a snapshot");
         }
-        drop(damaged_offset);
 
         self.request_resignation();
     }

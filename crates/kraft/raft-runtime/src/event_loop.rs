@@ -4,18 +4,20 @@
 //! Requests and responses from other nodes are queued for a dedicated quorum thread. A vote must be synced to disk
 //! before it is sent, and network event loops must not block on that sync.
 
-use super::{LockedQuorumState, METADATA_TOPIC, MetadataLogEntry, MetadataQuorum};
-use crate::batches::encode_records;
+use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
+use crate::batch_encoding::encode_records;
+use crate::event_queue::{QuorumEvent, ResponseCallback, SharedRecords};
 use crate::executed_requests::ExecutedRequests;
 use crate::local_state::{QUORUM_STATE_FILE, mark_caught_up};
+use crate::names::{AUTO_JOINED_MARKER_FILE, METADATA_TOPIC};
 use crate::publisher::CommittedEntries;
 use crate::recovery::recoveries_before;
+use crate::snapshot_download::SnapshotDownload;
 use crate::snapshot_file::{InvalidSnapshot, LoadedSnapshot, PartialSnapshotFile, SnapshotLoader};
 use crate::wire::{self, ChunkError, DecodedResponse, LeaderAddress, ResponseKind};
 use log_dirs::DiskWriter;
 use metadata::{MetadataImage, MetadataProvenance};
 use network::{PeerAddress, PeerError, ProgressCallback};
-use parking_lot::{Condvar, Mutex};
 use partition_log::checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE;
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
@@ -24,119 +26,19 @@ use raft::{
     Response, SnapshotId,
 };
 use record::{BatchView, Batches};
-use std::collections::VecDeque;
 use std::sync::Arc;
-use telemetry::{HardLimit, Metrics};
+use telemetry::HardLimit;
 use types::{AwaitedOffset, MonotonicTime, NodeId, Offset, TopicPartition};
 
-/// Maximum number of queued events. Further events are dropped, and their senders retry.
-const MAX_QUEUED_EVENTS: usize = 10_000;
 /// Maximum decompressed size of a metadata log batch, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 /// Maximum snapshot size in bytes. Larger metadata would not fit in memory.
 const SNAPSHOT_BYTES_MAX: usize = 4 << 30;
 
-/// Batches of the metadata log, shared by all fetches that one append has completed.
-pub(crate) type SharedRecords = Arc<Vec<u8>>;
-
-/// Callback that sends the response to another node's request. The records of a fetch response are passed separately.
-pub(crate) type ResponseCallback = Box<dyn FnOnce(Response, Option<SharedRecords>) + Send>;
-
-/// The part of the leader's snapshot that has been fetched so far.
-pub(crate) struct SnapshotDownload {
-    file: PartialSnapshotFile,
-    loader: SnapshotLoader,
-}
-
-impl SnapshotDownload {
-    /// Returns whether `chunk` of `snapshot` starts where this download ends.
-    fn is_continued_by(&self, snapshot: SnapshotId, chunk: &wire::SnapshotChunk) -> bool {
-        self.file.id() == snapshot && self.file.written_bytes() == chunk.position as u64
-    }
-}
-
 /// The batches that were last read from the log for a fetch response.
 struct LastRead {
     start_offset: Offset,
     records: SharedRecords,
-}
-
-/// An event for the quorum thread.
-pub(crate) enum QuorumEvent {
-    /// An input that is passed unchanged to the Raft core.
-    Input(RaftInput),
-    /// Another node has reported the address of the quorum leader.
-    LeaderDiscovered { node: NodeId, address: PeerAddress },
-    /// A request from another node.
-    Request {
-        from: NodeId,
-        request: Request,
-        respond: ResponseCallback,
-    },
-    /// A snapshot chunk from the leader; `chunk` is `None` if the fetch failed.
-    SnapshotChunk {
-        from: NodeId,
-        snapshot: SnapshotId,
-        chunk: Option<wire::SnapshotChunk>,
-    },
-    /// This node must resign if it is the leader.
-    Resign,
-    /// A disk read that the quorum thread performs so that a network event loop does not block on it.
-    Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
-}
-
-/// The event queue of the quorum thread.
-pub(crate) struct EventQueue {
-    state: Mutex<EventQueueState>,
-    wakeup: Condvar,
-    metrics: Arc<Metrics>,
-}
-
-#[derive(Default)]
-struct EventQueueState {
-    events: VecDeque<QuorumEvent>,
-    /// Whether the controller has records that still have to be written to the log file.
-    has_deferred_writes: bool,
-    is_closing: bool,
-}
-
-impl EventQueue {
-    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
-        Self {
-            state: Mutex::default(),
-            wakeup: Condvar::new(),
-            metrics,
-        }
-    }
-
-    pub(crate) fn push(&self, event: QuorumEvent) {
-        let mut state = self.state.lock();
-        let is_full = state.events.len() >= MAX_QUEUED_EVENTS;
-        if !is_full {
-            state.events.push_back(event);
-        }
-        drop(state);
-
-        self.metrics
-            .limits
-            .record(HardLimit::QuorumEvents, u64::from(is_full));
-        self.wakeup.notify_one();
-    }
-
-    pub(crate) fn push_input(&self, input: RaftInput) {
-        self.push(QuorumEvent::Input(input));
-    }
-
-    fn take_all(&self) -> VecDeque<QuorumEvent> {
-        std::mem::take(&mut self.state.lock().events)
-    }
-
-    /// Wakes the quorum thread, so that it writes the records that the controller has appended in memory to the log
-    /// file, and continues a partition sweep.
-    pub(crate) fn wake(&self) {
-        self.state.lock().has_deferred_writes = true;
-        self.wakeup.notify_one();
-    }
 }
 
 impl MetadataQuorum {
@@ -145,29 +47,18 @@ impl MetadataQuorum {
         loop {
             let next_deadline = self.process_events();
 
-            let mut state = self.event_queue.state.lock();
-            if state.is_closing {
+            let is_open = self
+                .event_queue
+                .wait(next_deadline, self.deps.clock.as_ref());
+            if !is_open {
                 return;
-            }
-            let has_deferred_writes = std::mem::take(&mut state.has_deferred_writes);
-            if has_deferred_writes || !state.events.is_empty() {
-                continue;
-            }
-
-            match next_deadline {
-                Some(deadline) => {
-                    let timeout = deadline.since(self.deps.clock.monotonic());
-                    let _timed_out = self.event_queue.wakeup.wait_for(&mut state, timeout);
-                }
-                None => self.event_queue.wakeup.wait(&mut state),
             }
         }
     }
 
     /// Makes [`MetadataQuorum::run_event_loop`] return.
     pub fn stop_event_loop(&self) {
-        self.event_queue.state.lock().is_closing = true;
-        self.event_queue.wakeup.notify_one();
+        self.event_queue.close();
     }
 
     /// Processes all queued events and expired timers, and one batch of a partition sweep. Returns the next deadline.
@@ -269,8 +160,9 @@ impl MetadataQuorum {
                 chunk,
             } => self.on_snapshot_chunk(from, snapshot, chunk),
             QuorumEvent::Resign => self.resign_locked(&mut self.inner.lock()),
-            QuorumEvent::Read(read) => {
-                read(self);
+            QuorumEvent::ReadSnapshot { request, respond } => {
+                // Sending fails only if the connection has closed.
+                drop(respond.send(self.read_snapshot(&request)));
                 Ok(())
             }
         }
@@ -386,7 +278,7 @@ impl MetadataQuorum {
         let has_joined = inner.quorum.disable_auto_join();
         if has_joined {
             // The marker keeps a voter that is removed later from joining again after a restart.
-            self.replace_file(super::AUTO_JOINED_MARKER_FILE, &[])?;
+            self.replace_file(AUTO_JOINED_MARKER_FILE, &[])?;
         }
 
         self.update_status(inner);
@@ -987,24 +879,5 @@ fn log_corrupt_records(from: NodeId, response: &raft::Response) {
             tracing::error!(leader = %from, %error, "received a corrupt batch of the metadata log; fetching it again");
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{EventQueue, MAX_QUEUED_EVENTS, QuorumEvent};
-    use std::sync::Arc;
-
-    #[test]
-    fn dropped_events_are_counted() {
-        let queue = EventQueue::new(Arc::default());
-        (0..MAX_QUEUED_EVENTS + 2).for_each(|_| queue.push(QuorumEvent::Resign));
-        assert_eq!(queue.state.lock().events.len(), MAX_QUEUED_EVENTS);
-        assert!(
-            queue
-                .metrics
-                .render(&|_| None)
-                .contains("{limit=\"quorum_events\"} 2\n")
-        );
     }
 }

@@ -1,8 +1,9 @@
 //! Handlers for quorum requests from other nodes. The error codes match Kafka's.
 
-use crate::event_loop::{QuorumEvent, SharedRecords};
+use crate::event_queue::{QuorumEvent, SharedRecords};
+use crate::names::METADATA_TOPIC;
 use crate::wire::host_and_port;
-use crate::{METADATA_TOPIC, MetadataQuorum, QuorumStatus};
+use crate::{MetadataQuorum, QuorumStatus};
 use network::PeerAddress;
 use partition_log::{DiskFile, OpenMode};
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
@@ -337,8 +338,10 @@ impl MetadataQuorum {
         request: FetchSnapshotRequest<'static>,
     ) -> ResponseFuture<FetchSnapshotResponse<'static>> {
         let (sender, receiver) = oneshot::channel();
-        let read = move |quorum: &MetadataQuorum| drop(sender.send(quorum.read_snapshot(&request)));
-        self.event_queue.push(QuorumEvent::Read(Box::new(read)));
+        self.event_queue.push(QuorumEvent::ReadSnapshot {
+            request: Box::new(request),
+            respond: sender,
+        });
 
         Box::pin(async move {
             receiver
@@ -347,7 +350,10 @@ impl MetadataQuorum {
         })
     }
 
-    fn read_snapshot(&self, request: &FetchSnapshotRequest<'_>) -> FetchSnapshotResponse<'static> {
+    pub(crate) fn read_snapshot(
+        &self,
+        request: &FetchSnapshotRequest<'_>,
+    ) -> FetchSnapshotResponse<'static> {
         if !self.is_same_cluster(request.cluster_id.as_deref()) {
             return fetch_snapshot_error(ErrorCode::InconsistentClusterId);
         }

@@ -12,6 +12,7 @@
 //! Every node has the log, but only the active controller generates records. The other nodes apply committed records. A
 //! newly elected controller starts from the committed records plus the uncommitted tail of its log.
 
+mod batch_encoding;
 mod batches;
 mod bootstrap;
 mod bootstrap_records;
@@ -19,33 +20,40 @@ mod config_check;
 mod controller_client;
 mod damage;
 mod event_loop;
+mod event_queue;
 mod executed_requests;
 mod handlers;
+mod known_damage;
 mod load;
 mod local_state;
+mod names;
 mod nodes;
 mod peer_failures;
 mod position;
+mod position_file;
 mod publisher;
 mod recovery;
 mod replay;
 mod salvage;
+mod session_events;
 mod sessions;
 mod settings;
 mod snapshot;
+mod snapshot_download;
 mod snapshot_file;
 mod state_lock;
 mod status;
 mod voters;
 mod wire;
 
-use crate::batches::encode_records;
-use crate::damage::LogDamage;
-use crate::event_loop::{EventQueue, ResponseCallback, SnapshotDownload};
+use crate::batch_encoding::encode_records;
+use crate::event_queue::{EventQueue, ResponseCallback};
 use crate::executed_requests::ExecutedRequests;
+use crate::known_damage::LogDamage;
 use crate::peer_failures::PeerFailures;
 use crate::publisher::{CommittedEntries, MetadataLogEntry, MetadataPublisher};
-use crate::sessions::SessionEvents;
+use crate::session_events::SessionEvents;
+use crate::snapshot_download::SnapshotDownload;
 use crate::state_lock::{StateGuard, StateLock};
 use arc_swap::ArcSwap;
 use controller::{Controller, ControllerResult, VersionedRecord};
@@ -73,19 +81,12 @@ pub use controller_client::{
 pub use executed_requests::{RequestAttempt, unknown_outcome_error};
 pub use handlers::ResponseFuture;
 pub use load::{LoadedMetadata, MetadataDirState, load};
+pub use names::{METADATA_DIR, METADATA_TOPIC};
 pub use nodes::NodeAddressBook;
 pub use publisher::MetadataListener;
 pub use recovery::{MetadataCopy, recoveries_before};
 pub use snapshot::SnapshotConfig;
 pub use status::{QuorumStatus, ReplicaStatus};
-
-/// The topic of the metadata log.
-pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// The directory name of the metadata log.
-pub const METADATA_DIR: &str = "__cluster_metadata-0";
-/// Name of an empty marker file in the metadata log directory. It records that the node has already been a voter with
-/// this disk, so that `controller.quorum.auto.join.enable` does not add the node as a voter again.
-const AUTO_JOINED_MARKER_FILE: &str = "auto-joined";
 
 struct LockedQuorumState {
     quorum: Quorum,

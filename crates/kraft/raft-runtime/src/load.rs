@@ -1,17 +1,17 @@
 //! Loads the metadata log at startup: the bootstrap records, the latest snapshot, then the log.
 
-use super::METADATA_DIR;
 use crate::bootstrap_records::{read_bootstrap_records, read_file};
 use crate::local_state::{
     DAMAGED_PREFIX, StoredElectionState, is_catching_up, mark_catching_up, read_election_state,
     remove_recovery_point, set_log_aside, unused_epoch_after,
 };
+use crate::names::{AUTO_JOINED_MARKER_FILE, METADATA_DIR};
 use crate::nodes::NodeAddressBook;
-use crate::position::load_position;
+use crate::position_file::load_position;
 use crate::replay::{LoadError, LogReplay, load_checked_snapshot};
 use crate::salvage::readable_voters;
 use crate::settings::{bootstrap_servers, duration_config, int_config, raft_settings};
-use crate::snapshot_file::{LoadedSnapshot, remove_partial_snapshots};
+use crate::snapshot_file::{LoadedSnapshot, list_snapshot_ids, remove_partial_snapshots};
 use config::{NodeConfig, keys};
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
@@ -89,7 +89,7 @@ fn read_stored_log(
     let settings = raft_settings(config, dir_state.directory_id, bootstrap.voters);
 
     remove_partial_snapshots(disk.as_ref(), &dir)?;
-    let newest = super::snapshot::list_snapshot_ids(disk.as_ref(), &dir)?.pop();
+    let newest = list_snapshot_ids(disk.as_ref(), &dir)?.pop();
     let snapshot = match newest {
         Some(id) => load_checked_snapshot(disk.as_ref(), &dir, id)?,
         None => LoadedSnapshot::default(),
@@ -258,7 +258,7 @@ pub fn load(
 
     // A voter that has joined once and was removed later must not join again.
     if stored.settings.auto_join {
-        let joined = dir.join(super::AUTO_JOINED_MARKER_FILE);
+        let joined = dir.join(AUTO_JOINED_MARKER_FILE);
         stored.settings.auto_join = read_file(disk.as_ref(), &joined)?.is_none();
     }
 
@@ -405,7 +405,7 @@ fn skip_records_without_epochs(
         return Ok(());
     }
 
-    let snapshots = super::snapshot::list_snapshot_ids(disk, dir)?;
+    let snapshots = list_snapshot_ids(disk, dir)?;
     if let Some(snapshot) = snapshots
         .iter()
         .find(|id| id.end_offset >= first_epoch.start)
@@ -501,7 +501,7 @@ fn epoch_before_log_start(
         return Ok(EpochEnd::EMPTY);
     }
 
-    let snapshots = super::snapshot::list_snapshot_ids(disk, dir)?;
+    let snapshots = list_snapshot_ids(disk, dir)?;
     let preceding_snapshot = snapshots.iter().rfind(|id| id.end_offset <= start);
 
     let epoch = if let Some(snapshot) = preceding_snapshot {

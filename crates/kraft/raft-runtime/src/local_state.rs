@@ -1,7 +1,8 @@
 //! The files that say what a node may do in the quorum, and what happens to them after a loss (RFC 0007).
 
+use crate::names::{METADATA_DIR, METADATA_TOPIC};
+use crate::replay;
 use crate::replay::LoadError;
-use crate::{METADATA_DIR, METADATA_TOPIC, replay};
 use partition_log::{
     Disk, DiskError, LogError, OffsetCheckpoint, checkpoint_name, parse_file_name,
 };

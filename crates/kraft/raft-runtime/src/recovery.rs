@@ -4,13 +4,13 @@
 //! The recovery writes a snapshot whose epoch and offset are far beyond those of every other copy, and whose only voter
 //! is this node. All other nodes therefore replace their metadata with it, by the usual rules of KIP-630.
 
-use crate::METADATA_DIR;
 use crate::bootstrap_records::read_bootstrap_records;
 use crate::local_state::{
     DAMAGED_PREFIX, QUORUM_STATE_FILE, StoredElectionState, mark_caught_up, read_election_state,
     set_log_aside, unused_epoch_after,
 };
-use crate::position::load_position;
+use crate::names::METADATA_DIR;
+use crate::position_file::load_position;
 use crate::replay::{LoadError, LogReplay};
 use crate::salvage::{read_newest_intact_snapshot, replay_segments};
 use crate::settings::raft_settings;

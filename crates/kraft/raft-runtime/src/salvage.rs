@@ -1,11 +1,11 @@
 //! Reads what is intact in a damaged metadata directory, without changing any file (RFC 0007).
 
-use crate::METADATA_DIR;
 use crate::bootstrap_records::read_bootstrap_records;
+use crate::names::METADATA_DIR;
 use crate::replay::{LoadError, LogReplay, damaged, load_checked_snapshot};
 use crate::settings::raft_settings;
-use crate::snapshot::list_snapshot_ids;
 use crate::snapshot_file::LoadedSnapshot;
+use crate::snapshot_file::list_snapshot_ids;
 use config::NodeConfig;
 use partition_log::{Disk, DiskError, LogError, parse_file_name};
 use raft::{EpochEnd, VoterSet};

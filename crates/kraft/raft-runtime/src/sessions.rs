@@ -6,36 +6,8 @@
 
 use crate::MetadataQuorum;
 use controller::{Controller, VersionedRecord};
-use parking_lot::Mutex;
-use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::metadata_record::MetadataRecord;
-use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, MonotonicTime, NodeId};
-
-/// Broker heartbeats and process exits that the controller has not processed yet. Holds at most one heartbeat and one
-/// exit per registered broker.
-#[derive(Default)]
-pub(crate) struct SessionEvents {
-    heartbeats: Mutex<BTreeMap<NodeId, (MonotonicTime, BrokerHeartbeatRequest)>>,
-    exited_brokers: Mutex<BTreeMap<NodeId, BrokerEpoch>>,
-}
-
-impl SessionEvents {
-    /// Records a heartbeat. The caller has checked that the broker is registered.
-    pub(crate) fn record_heartbeat(&self, now: MonotonicTime, request: &BrokerHeartbeatRequest) {
-        self.heartbeats
-            .lock()
-            .insert(NodeId(request.broker_id), (now, request.clone()));
-    }
-
-    /// Extends the sessions of the brokers whose heartbeats were recorded.
-    pub(crate) fn apply_heartbeats(&self, controller: &mut Controller) {
-        let heartbeats = std::mem::take(&mut *self.heartbeats.lock());
-        for (received_at, request) in heartbeats.values() {
-            controller.extend_session(*received_at, request);
-        }
-    }
-}
 
 impl MetadataQuorum {
     /// Fences a broker whose process has exited. If that cannot be done immediately, a later call to
@@ -44,7 +16,7 @@ impl MetadataQuorum {
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
     pub fn fence_exited_broker(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
-        self.sessions.exited_brokers.lock().insert(broker, epoch);
+        self.sessions.record_exit(broker, epoch);
         self.fence_brokers()
     }
 
@@ -54,7 +26,7 @@ impl MetadataQuorum {
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
     pub fn fence_brokers(&self) -> Result<(), ApiError> {
         if !self.is_active() {
-            self.sessions.exited_brokers.lock().clear();
+            drop(self.sessions.take_exits());
             return Ok(());
         }
 
@@ -78,7 +50,7 @@ impl MetadataQuorum {
         now: MonotonicTime,
         fenced: &mut Vec<(NodeId, String)>,
     ) -> Vec<VersionedRecord> {
-        let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
+        let exited = self.sessions.take_exits();
         let records = controller.fence_expired_brokers(now, self.node, &exited);
 
         for (record, _) in &records {

@@ -2,14 +2,14 @@
 //! segments.
 
 use super::{LockedQuorumState, MetadataQuorum};
+use crate::snapshot_file::list_snapshot_ids;
 use crate::snapshot_file::{PartialSnapshotFile, read_chunk, snapshot_chunks};
 use config::{NodeConfig, keys};
 use log_dirs::{DiskWriter, OperationTracker};
 use metadata::{MetadataImage, MetadataProvenance};
-use partition_log::{Disk, DiskError, LogError, OpenMode};
+use partition_log::{DiskError, LogError, OpenMode};
 use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
 use record::control::Voters;
-use std::path::Path;
 use types::{Offset, Timestamp};
 
 /// When snapshots are created, and how long snapshots and log segments are retained.
@@ -47,20 +47,6 @@ impl SnapshotConfig {
         let is_large = inner.bytes_since_snapshot >= self.interval_bytes;
         (is_old || is_large) && inner.bytes_since_snapshot > 0
     }
-}
-
-/// Lists the log's snapshots, oldest first, excluding the bootstrap snapshot.
-pub(super) fn list_snapshot_ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
-    let names = disk
-        .list_names(dir)
-        .map_err(DiskError::context("list", dir))?;
-    let mut ids: Vec<SnapshotId> = names
-        .iter()
-        .filter_map(|(name, _)| SnapshotId::parse(name))
-        .collect();
-    ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
-    ids.sort_unstable();
-    Ok(ids)
 }
 
 /// Returns the snapshot ID for an image, or `None` in the middle of a metadata transaction (KIP-868). Such a snapshot

@@ -257,6 +257,20 @@ pub(crate) fn load_snapshot(
     }
 }
 
+/// Lists the log's snapshots, oldest first, excluding the bootstrap snapshot.
+pub(crate) fn list_snapshot_ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotId>, DiskError> {
+    let names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
+    let mut ids: Vec<SnapshotId> = names
+        .iter()
+        .filter_map(|(name, _)| SnapshotId::parse(name))
+        .collect();
+    ids.retain(|id| *id != SnapshotId::BOOTSTRAP);
+    ids.sort_unstable();
+    Ok(ids)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{PartialSnapshotFile, load_snapshot, remove_partial_snapshots, snapshot_chunks};

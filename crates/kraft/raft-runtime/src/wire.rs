@@ -47,7 +47,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const FETCH_WAIT_MS: i32 = 500;
 
 const NO_ERROR: i16 = ErrorCode::None.code();
-const METADATA_TOPIC_NAME: Cow<'static, str> = Cow::Borrowed(crate::METADATA_TOPIC);
+const METADATA_TOPIC_NAME: Cow<'static, str> = Cow::Borrowed(crate::names::METADATA_TOPIC);
 
 /// The response type to expect for a request, with the context needed to decode it.
 #[derive(Clone, Copy, Debug)]

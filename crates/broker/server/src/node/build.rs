@@ -1,30 +1,23 @@
 //! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
+mod coordinators;
 mod metadata_subscriber;
 mod sockets;
 mod state_change_log;
 
-use super::StartError;
 use super::dirs::LockedLogDirs;
+use crate::node::build::coordinators::CoordinatorParts;
 use crate::node::environment::{NetworkMode, NodeEnvironment};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
+use crate::node::start_error::StartError;
 use apis::Broker;
 use apis::api::service::ConnectionMetrics;
 use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
-use apis::request::authorization::Authorization;
 use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::sample_history::SampleHistory;
 use config::{Endpoint, Listener, NodeConfig, keys};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
-use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
-use coordinator_runtime::coordinators::{
-    CoordinatorWaker, GroupCoordinator, ProducerIds, ShareCoordinator, ShareStatePruner,
-    TransactionCoordinator, group_settings, share_settings, transaction_settings,
-};
-use coordinator_runtime::lag::GroupLagHistories;
-use coordinator_runtime::share_partitions::SharePartitionManager;
-use coordinator_runtime::{Coordinators, GroupProtocols};
 use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress, SharedLogDir};
 use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
@@ -420,84 +413,6 @@ fn build_controller_link(
     )
 }
 
-/// The group, transaction and share coordinators, before they are connected to the other subsystems. They all run on
-/// one thread.
-struct CoordinatorParts {
-    waker: Arc<CoordinatorWaker>,
-    groups: Arc<GroupCoordinator>,
-    transactions: Arc<TransactionCoordinator>,
-    share_states: Arc<ShareCoordinator>,
-    share_partitions: Arc<SharePartitionManager>,
-}
-
-impl CoordinatorParts {
-    /// Builds the coordinators from these parts and from the subsystems that are created later in startup.
-    fn connect_subsystems(
-        self,
-        manager: &Arc<ReplicaManager>,
-        authorization: Arc<Authorization>,
-    ) -> Arc<Coordinators> {
-        Arc::new(Coordinators {
-            context: Arc::clone(&manager.context),
-            replica_manager: Arc::clone(manager),
-            waker: self.waker,
-            groups: self.groups,
-            group_protocols: group_protocols(&manager.context.config),
-            lag_histories: GroupLagHistories::default(),
-            transactions: self.transactions,
-            pending_markers: PendingTxnMarkers::default(),
-            producer_ids: ProducerIds::default(),
-            share_states: self.share_states,
-            share_state_pruner: ShareStatePruner::default(),
-            share_partitions: self.share_partitions,
-            dead_letter_authorizer: Box::new(move |action| {
-                authorization.authorize_background_action("DeadLetterQueue", action)
-            }),
-        })
-    }
-
-    fn new(
-        config: &Arc<NodeConfig>,
-        clock: &Arc<dyn Clock>,
-        partitions: &Arc<PartitionRegistry>,
-        metrics: &Arc<Metrics>,
-        rng: &mut SeededRng,
-    ) -> CoordinatorParts {
-        let waker = Arc::new(CoordinatorWaker::default());
-
-        let groups = GroupCoordinator::new_group_coordinator(
-            Arc::clone(clock),
-            Arc::clone(partitions),
-            Arc::clone(metrics),
-            group_settings(config),
-            SeededRng::new(rng.next_u64()),
-            &waker,
-        );
-        let transactions = TransactionCoordinator::new_txn_coordinator(
-            Arc::clone(clock),
-            Arc::clone(partitions),
-            Arc::clone(metrics),
-            transaction_settings(config),
-            &waker,
-        );
-        let share_states = ShareCoordinator::new_share_coordinator(
-            Arc::clone(clock),
-            Arc::clone(partitions),
-            Arc::clone(metrics),
-            share_settings(config),
-            &waker,
-        );
-
-        CoordinatorParts {
-            waker,
-            groups,
-            transactions,
-            share_states,
-            share_partitions: SharePartitionManager::new(config),
-        }
-    }
-}
-
 /// Returns the quorum's dependencies: the metadata log directory, the clock, the connections and the metrics.
 fn quorum_dependencies(
     config: &NodeConfig,
@@ -565,19 +480,6 @@ fn client_telemetry_store(config: &NodeConfig) -> ClientTelemetryStore {
     ClientTelemetryStore::new(
         usize::try_from(config.get(keys::THALWEG_METRICS_SERIES_MAX)).unwrap_or(0),
     )
-}
-
-fn group_protocols(config: &NodeConfig) -> GroupProtocols {
-    let protocols = config
-        .text(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS)
-        .unwrap_or_default();
-    let has = |protocol: &str| {
-        config::list_items(protocols).any(|name| name.eq_ignore_ascii_case(protocol))
-    };
-    GroupProtocols {
-        consumer: has("consumer"),
-        streams: has("streams"),
-    }
 }
 
 fn build_controller(

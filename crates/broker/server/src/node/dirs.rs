@@ -1,7 +1,7 @@
 //! Opens the log directories at startup: locks them, checks them against each other and lists their contents.
 
-use super::{StartError, all_log_dirs_failed_error};
 use crate::node::environment::NodeEnvironment;
+use crate::node::start_error::StartError;
 use config::{NodeConfig, keys};
 use log_dirs::LogDirHandle;
 use partition::{FoundPartitionDir, FoundPartitionDirs, LeftoverFutureLog};
@@ -541,4 +541,20 @@ fn replay_wal(dir: &LogDir, state: &LogDirState) -> Result<(), LogError> {
     }
 
     Ok(())
+}
+
+/// Returns an error message if every directory in `log.dirs` has failed. A separate metadata log directory does not
+/// count, because it cannot hold partitions.
+pub(super) fn all_log_dirs_failed_error(
+    config: &NodeConfig,
+    handles: &[LogDirHandle],
+) -> Option<String> {
+    for handle in handles {
+        let holds_partitions = config.log_dirs.iter().any(|path| path == handle.dir.path());
+        if holds_partitions && !handle.is_offline() {
+            return None;
+        }
+    }
+
+    Some("all log directories have failed".to_owned())
 }

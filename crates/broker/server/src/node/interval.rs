@@ -1,6 +1,10 @@
 //! A timer for periodic work that is driven by ticks.
 
+use std::time::Duration;
 use types::MonotonicTime;
+
+/// Tick interval while the node waits for the controller.
+pub(super) const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A timer for a task that runs once per interval. An interval of 0 or less disables the task.
 pub(super) struct IntervalTimer {

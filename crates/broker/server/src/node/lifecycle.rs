@@ -18,6 +18,7 @@ mod controller_registrar;
 mod registration_deadlines;
 
 use crate::node::background_requests::BackgroundRequests;
+use crate::node::lifecycle::controller_registrar::CONTROLLER_REQUEST_TIMEOUT;
 use crate::node::pending_listeners::PendingListeners;
 use apis::Broker;
 use config::keys;
@@ -33,7 +34,6 @@ use protocol::messages::controller_registration_request::ControllerRegistrationR
 use registration_deadlines::{FailureAction, RegistrationDeadlines};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use types::{ApiError, ErrorCode, MonotonicTime, Uuid};
@@ -42,8 +42,6 @@ use types::{ApiError, ErrorCode, MonotonicTime, Uuid};
 pub(super) const REGISTRATION_VERSION: i16 = 4;
 /// The BrokerHeartbeat version that includes cordoned log directories.
 pub(crate) const HEARTBEAT_VERSION: i16 = 2;
-/// The timeout for requests to the controller.
-const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest interval between registration attempts, and between heartbeats while the broker is fenced, in ms.
 const RETRY_MS: i64 = 50;
 /// The interval between registration attempts after an unexpected rejection, in ms.

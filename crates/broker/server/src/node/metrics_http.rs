@@ -14,7 +14,8 @@
 //!
 //! The listener has its own thread and starts before the broker, because crash recovery can take a long time.
 
-use super::{StartError, metrics_scrape};
+use super::metrics_scrape;
+use crate::node::start_error::StartError;
 use apis::Broker;
 use axum::Router;
 use axum::extract::State;

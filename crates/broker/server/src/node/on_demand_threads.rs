@@ -74,3 +74,9 @@ impl OnDemandThread {
         }
     }
 }
+
+pub(super) fn join_thread(thread: JoinHandle<()>) {
+    if thread.join().is_err() {
+        tracing::error!("a thread of the node panicked");
+    }
+}

@@ -5,7 +5,7 @@
 //!    because the controller treats a refused connection to an unfenced broker as a sign that its process has exited.
 //! 2. The listeners start accepting connections once the broker is unfenced.
 
-use super::StartError;
+use crate::node::start_error::StartError;
 use network::{Listener, ReservedSocket};
 use tokio::sync::watch;
 

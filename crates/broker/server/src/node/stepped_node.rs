@@ -5,15 +5,14 @@
 //! makes no scheduling decisions. Timeouts use tokio, so futures must be polled within a runtime.
 
 use super::build::{BoundListeners, UnstartedNode, build_node};
-use super::{
-    StartError, can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing,
-};
+use super::{can_transfer_leadership, close_logs_cleanly, failure_reason, request_fencing};
 use crate::node::auto_balancing::{BalancerTask, LoadReporter};
 use crate::node::environment::NodeEnvironment;
 use crate::node::heartbeat::HeartbeatThreadState;
 use crate::node::housekeeping::{HousekeepingState, remove_deleted_files};
 use crate::node::lifecycle::RegistrationRequests;
 use crate::node::pending_listeners::PendingListeners;
+use crate::node::start_error::StartError;
 use apis::Broker;
 use apis::api::service::NodeService;
 use apis::request::session::Session;

@@ -7,7 +7,9 @@ use super::lifecycle::RegistrationRequests;
 use super::on_demand_threads::OnDemandThread;
 use super::pending_listeners::PendingListeners;
 use super::worker_pools::PoolSchedule;
-use super::{Node, StartError, thread_priority};
+use super::{Node, thread_priority};
+use crate::node::interval::SHORT_TICK_INTERVAL;
+use crate::node::start_error::StartError;
 use apis::Broker;
 use apis::api::service::NodeService;
 use config::keys;
@@ -30,8 +32,6 @@ use tokio::sync::{oneshot, watch};
 
 /// Interval between housekeeping ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// Tick interval while the node waits for the controller.
-pub(super) const SHORT_TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// How often an idle scrubber checks for work.
 const SCRUBBER_IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The name of the event loop for controller listeners.

@@ -1,7 +1,7 @@
 //! Partition metrics common to all coordinators.
 
-use super::{Gauge, Histogram, LabeledGauge};
 use crate::format::Series;
+use crate::metrics::instruments::{Gauge, Histogram, LabeledGauge};
 
 /// Metrics of a coordinator's partitions.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@
 //! read it. The time spent handling a request is included in `thalweg_request_seconds`.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, LabeledGauge};
 use crate::format::Series;
+use crate::metrics::instruments::{Counter, Gauge, LabeledGauge};
 
 /// The group coordinator's metrics.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Counts each time that a node reaches one of its hard limits, and logs the first time.
 
-use super::Counter;
 use crate::format::Series;
+use crate::metrics::instruments::Counter;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A hard limit of a node. The guide's sizing page lists the values.

@@ -1,6 +1,6 @@
 //! Metrics of replicas, leaders and controllers.
 
-use super::{Counter, Gauge};
+use crate::metrics::instruments::{Counter, Gauge};
 
 /// Metrics of this node's replicas and, on the active controller, of the cluster.
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 //!
 //! Clients cannot create series: all unknown API keys share one, and so do all unknown error codes.
 
-use super::{BucketCounts, Counter, Histogram};
 use crate::format::{Sample, Series};
+use crate::metrics::instruments::{BucketCounts, Counter, Histogram};
 use crate::sharded::Sharded;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

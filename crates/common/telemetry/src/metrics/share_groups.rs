@@ -1,8 +1,8 @@
 //! Share group metrics: the records that this node delivers to share consumers, and the state of the share coordinator.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge};
 use crate::format::Series;
+use crate::metrics::instruments::{Counter, Gauge};
 
 /// Metrics of share groups.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! Metrics of tiered storage.
 
-use super::{Counter, Gauge};
+use crate::metrics::instruments::{Counter, Gauge};
 
 /// A node's tiered storage upload, deletion and read metrics.
 #[derive(Debug, Default)]

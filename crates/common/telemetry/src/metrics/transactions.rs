@@ -1,8 +1,8 @@
 //! The transaction coordinator's metrics.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, Gauge, LabeledGauge};
 use crate::format::Series;
+use crate::metrics::instruments::{Counter, Gauge, LabeledGauge};
 
 /// The transaction coordinator's metrics.
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! Builds the planner's input from the metadata and the load reports, and chooses the plan.
 
-use super::BrokerStatus;
 use super::changes::{can_start, find_partition, is_fully_replicated, target_replicas};
+use crate::auto_balancer::broker_status::BrokerStatus;
 use crate::load_report::LoadReport;
 use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use balancer::{

@@ -1,6 +1,7 @@
 use super::*;
 use crate::{Settings, UNLIMITED_QUOTA};
 use auth::Secret;
+use auth::TokenKey;
 use protocol::messages::create_delegation_token_request::CreatableRenewers;
 use std::collections::BTreeMap;
 use types::{MonotonicTime, Offset, SeededRng};

@@ -1,9 +1,9 @@
 //! Unclean elections that an operator requests, and their dry run.
 
-use super::choice::{Presence, choose};
 use crate::Controller;
 use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
+use crate::recovery_choice::{Presence, choose};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::fmt::Write;

@@ -1,7 +1,7 @@
 //! The components that apply metadata changes, and the order in which they are notified.
 
-use super::CoordinatorParts;
 use super::state_change_log::StateChangeLog;
+use crate::node::build::coordinators::CoordinatorParts;
 use crate::node::environment::NodeEnvironment;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;

@@ -2,12 +2,12 @@
 //! The check is needed because controllers, unlike brokers, send no heartbeats that would reveal a missing
 //! registration.
 
-use super::CONTROLLER_REQUEST_TIMEOUT;
 use crate::node::background_requests::BackgroundRequests;
 use apis::Broker;
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use std::sync::Arc;
+use std::time::Duration;
 use types::{ApiError, ErrorCode, MonotonicTime};
 
 /// The interval between metadata checks, in ms.
@@ -101,3 +101,6 @@ pub(super) async fn register_controller(
         )),
     }
 }
+
+/// The timeout for requests to the controller.
+pub(super) const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,7 +10,7 @@ use types::{NodeId, Offset};
 
 /// The state of a replica's broker and log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Presence {
+pub(crate) enum Presence {
     /// The replica can lead, and its broker sends log reports.
     Online,
     /// The replica can lead, but its broker is an Apache Kafka broker, which sends no log reports.
@@ -25,17 +25,17 @@ pub(super) enum Presence {
 
 /// The controller's view of one replica.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ReplicaState<'r> {
-    pub(super) node: NodeId,
-    pub(super) presence: Presence,
-    pub(super) is_witness: bool,
+pub(crate) struct ReplicaState<'r> {
+    pub(crate) node: NodeId,
+    pub(crate) presence: Presence,
+    pub(crate) is_witness: bool,
     /// Whether the replica has reported that it lost committed records.
-    pub(super) has_lost_records: bool,
-    pub(super) report: Option<&'r LogReport>,
+    pub(crate) has_lost_records: bool,
+    pub(crate) report: Option<&'r LogReport>,
 }
 
 impl<'r> ReplicaState<'r> {
-    pub(super) fn can_lead(&self) -> bool {
+    pub(crate) fn can_lead(&self) -> bool {
         matches!(
             self.presence,
             Presence::Online | Presence::OnlineWithoutReports
@@ -43,13 +43,13 @@ impl<'r> ReplicaState<'r> {
     }
 
     /// Returns whether the replica can lead, and has reported neither damage nor a crash.
-    pub(super) fn is_intact(&self) -> bool {
+    pub(crate) fn is_intact(&self) -> bool {
         self.electable_log()
             .is_some_and(|report| report.condition == LogCondition::Intact)
     }
 
     /// Returns whether the replica has reported that its log directory is gone.
-    pub(super) fn has_no_log(&self) -> bool {
+    pub(crate) fn has_no_log(&self) -> bool {
         self.report
             .is_some_and(|report| report.condition == LogCondition::Absent)
     }
@@ -65,7 +65,7 @@ impl<'r> ReplicaState<'r> {
     }
 
     /// Returns the replica's log if the replica can be elected on the basis of its report.
-    pub(super) fn electable_log(&self) -> Option<&'r LogReport> {
+    pub(crate) fn electable_log(&self) -> Option<&'r LogReport> {
         if !self.can_lead() || self.is_unreadable() || self.has_no_log() {
             return None;
         }
@@ -75,10 +75,10 @@ impl<'r> ReplicaState<'r> {
 
 /// The best leader so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Choice {
-    pub(super) leader: NodeId,
+pub(crate) struct Choice {
+    pub(crate) leader: NodeId,
     /// The replicas that may have more records and are worth a bounded wait.
-    pub(super) awaited: Vec<NodeId>,
+    pub(crate) awaited: Vec<NodeId>,
 }
 
 /// The reason why no replica can be elected.
@@ -131,7 +131,7 @@ fn comma_separated(nodes: &[NodeId]) -> String {
 
 /// Chooses the replica with the most complete log. Ties go to the earlier entry of `replicas`. In an unclean election,
 /// the operator has accepted data loss, so any replica that can lead is acceptable.
-pub(super) fn choose(
+pub(crate) fn choose(
     replicas: &[ReplicaState<'_>],
     election: LeaderElectionType,
 ) -> Result<Choice, RecoveryBlocker> {
