@@ -53,6 +53,7 @@ impl Channel {
         Box::pin(Channel::connect_and_authenticate(address, options, spawner))
     }
 
+    /// Opens a connection to `address`, which is `HOST:PORT`, and prepares it for requests.
     async fn connect_and_authenticate(
         address: &str,
         options: ChannelOptions,
@@ -107,19 +108,12 @@ impl Channel {
             None => Socket::Plain(stream),
             Some(security) => {
                 let handshake = security.connect_tls(host, stream);
-                match tokio::time::timeout(options.connect_timeout, handshake).await {
-                    Ok(Ok(socket)) => socket,
-                    Ok(Err(error)) => {
-                        let reason = format!("TLS failed: {error}");
-                        return Err(ChannelError::connect_failed(address, reason));
-                    }
-                    Err(_) => {
-                        return Err(ChannelError::connect_failed(
-                            address,
-                            "TLS handshake timed out",
-                        ));
-                    }
-                }
+                tokio::time::timeout(options.connect_timeout, handshake)
+                    .await
+                    .map_err(|_| ChannelError::connect_failed(address, "TLS handshake timed out"))?
+                    .map_err(|error| {
+                        ChannelError::connect_failed(address, format!("TLS failed: {error}"))
+                    })?
             }
         };
 

@@ -1,5 +1,6 @@
 //! Client-side encryption and authentication: Kafka's `security.protocol`, `ssl.*` and `sasl.*` configs.
 
+mod error;
 #[cfg(feature = "kerberos")]
 mod gssapi;
 #[cfg(feature = "tls")]
@@ -18,6 +19,8 @@ use tls::{TlsClient, TlsSettings};
 use token_endpoint::TokenEndpoint;
 use tokio::net::TcpStream;
 use types::ConfigError;
+
+pub use error::TokenError;
 
 /// The TLS and SASL settings of a client's connections.
 #[derive(Debug)]
@@ -94,6 +97,7 @@ impl ClientSecurity {
         )
     }
 
+    /// Reads `security.protocol` and the settings that it needs. Calls `login` only for a protocol with SASL.
     #[cfg_attr(
         not(feature = "tls"),
         expect(unused_variables, reason = "only TLS depends on the role")
@@ -173,8 +177,8 @@ impl ClientSecurity {
     ///
     /// # Errors
     ///
-    /// Returns a message if an OAuth token cannot be read or fetched.
-    pub async fn credentials(&self) -> Result<Option<Credentials>, String> {
+    /// Fails if an OAuth token cannot be read or fetched.
+    pub async fn credentials(&self) -> Result<Option<Credentials>, TokenError> {
         let settings = self.0.load_full();
         let Some(login) = &settings.login else {
             return Ok(None);
@@ -250,6 +254,7 @@ impl UserLoginConfig {
 }
 
 impl SaslLogin {
+    /// Reads the SASL mechanism, and the source of the credentials that it needs.
     fn from_configs(get_config: &dyn Fn(&str) -> Option<String>) -> Result<SaslLogin, ConfigError> {
         let mechanism = get_config("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(mechanism.trim())
@@ -279,13 +284,14 @@ impl SaslLogin {
     }
 
     /// Returns the password or token, or `None` for Kerberos, whose tickets are specific to a broker.
-    pub(crate) async fn current_credentials(&self) -> Result<Option<Credentials>, String> {
+    pub(crate) async fn current_credentials(&self) -> Result<Option<Credentials>, TokenError> {
         match &self.credentials {
             CredentialSource::Static(credentials) => Ok(Some(credentials.clone())),
             CredentialSource::TokenFile(path) => {
-                let token = std::fs::read_to_string(path);
-                let token =
-                    token.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+                let token = std::fs::read_to_string(path).map_err(|error| TokenError::File {
+                    path: path.clone(),
+                    error,
+                })?;
                 Ok(Some(Credentials::Bearer(Secret::new(token.trim()))))
             }
             #[cfg(feature = "tls")]

@@ -59,57 +59,84 @@ pub(crate) async fn dial(
     (host, port): (&str, u16),
     options: DialOptions,
 ) -> io::Result<TcpStream> {
-    let mut untried = VecDeque::from(names.resolve(host).await?);
-    let address_count = u32::try_from(untried.len()).unwrap_or(u32::MAX);
+    let mut attempts = Attempts {
+        untried: names.resolve(host).await?.into(),
+        running: VecDeque::new(),
+        refused_error: None,
+    };
+    let address_count = u32::try_from(attempts.untried.len()).unwrap_or(u32::MAX);
     // With a short timeout, the attempts start closer together so that every address is tried.
     let address_delay = NEXT_ADDRESS_DELAY.min(options.timeout / address_count);
     let deadline = Instant::now() + options.timeout;
 
     let mut redial_at = Instant::now() + REDIAL_INTERVAL;
-    let mut attempts = VecDeque::<Attempt>::new();
-    let mut refused_error = None;
-    loop {
-        if let Some(mut address) = untried.pop_front() {
-            address.set_port(port);
-            if attempts.len() == MAX_ADDRESSES {
-                attempts.pop_front();
-            }
-            attempts.push_back((address, Box::pin(connect(address, options))));
-        }
 
-        let next_attempt_at = if untried.is_empty() {
+    loop {
+        attempts.start_next(port, options);
+
+        let next_attempt_at = if attempts.untried.is_empty() {
             redial_at
         } else {
             Instant::now() + address_delay
         };
         let wake_at = next_attempt_at.min(deadline);
-        let finished = tokio::time::timeout_at(wake_at, first_finished(&mut attempts)).await;
+        let finished =
+            tokio::time::timeout_at(wake_at, first_finished(&mut attempts.running)).await;
 
         match finished {
             Ok((address, Ok(stream))) => {
                 names.record_outcome(host, address.ip(), true);
                 return Ok(stream);
             }
-            Ok((address, Err(error))) => {
-                attempts.retain(|(other, _)| *other != address);
-                if attempts.is_empty() && untried.is_empty() {
-                    return Err(refused_error.unwrap_or(error));
-                }
-                if error.kind() == io::ErrorKind::ConnectionRefused {
-                    refused_error = Some(error);
-                }
-            }
+            Ok((address, Err(error))) => attempts.on_failure(address, error)?,
             Err(_) if next_attempt_at >= deadline => {
                 let message = format!("timed out after {} ms", options.timeout.as_millis());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             // No address has responded yet. Start over, in case the host is back or has a new address.
-            Err(_) if untried.is_empty() => {
-                untried = names.resolve(host).await?.into();
+            Err(_) if attempts.untried.is_empty() => {
+                attempts.untried = names.resolve(host).await?.into();
                 redial_at = Instant::now() + REDIAL_INTERVAL;
             }
             Err(_) => {}
         }
+    }
+}
+
+/// The connection attempts to the addresses of one host.
+struct Attempts {
+    untried: VecDeque<SocketAddr>,
+    running: VecDeque<Attempt>,
+    /// The error of the last address that refused the connection.
+    refused_error: Option<io::Error>,
+}
+
+impl Attempts {
+    /// Starts an attempt to the next untried address, if any. Abandons the oldest attempt if there are too many.
+    fn start_next(&mut self, port: u16, options: DialOptions) {
+        let Some(mut address) = self.untried.pop_front() else {
+            return;
+        };
+        address.set_port(port);
+
+        if self.running.len() == MAX_ADDRESSES {
+            self.running.pop_front();
+        }
+        self.running
+            .push_back((address, Box::pin(connect(address, options))));
+    }
+
+    /// Ends the attempts to `address`. Fails if no other address is left, with an earlier refusal if there was one.
+    fn on_failure(&mut self, address: SocketAddr, error: io::Error) -> io::Result<()> {
+        self.running.retain(|(other, _)| *other != address);
+        if self.running.is_empty() && self.untried.is_empty() {
+            return Err(self.refused_error.take().unwrap_or(error));
+        }
+
+        if error.kind() == io::ErrorKind::ConnectionRefused {
+            self.refused_error = Some(error);
+        }
+        Ok(())
     }
 }
 

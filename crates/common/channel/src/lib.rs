@@ -27,7 +27,7 @@ pub use channel::{
     ResponseFrame, VersionRange,
 };
 pub use client_security::{
-    ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex,
+    ClientSecurity, ConfigValues, TokenError, UserLoginConfig, random_bytes, random_hex,
 };
 #[cfg(feature = "tls")]
 pub use http_client::{HttpClient, HttpError, PostForm, fetch, fetch_from_identity_provider};

@@ -1,6 +1,6 @@
 //! The transport to the other nodes that uses sockets: one connection for each address, and one to watch for its exit.
 
-use crate::channel::{Channel, ChannelError, ChannelOptions};
+use crate::channel::{Channel, ChannelError, ChannelOptions, RawInFlightRequest};
 use crate::client_security::ClientSecurity;
 use crate::dial::{DialOptions, dial, split_address};
 use crate::name_cache::NameCache;
@@ -399,11 +399,10 @@ async fn run_connection(
         commands,
         queued: VecDeque::new(),
     };
-    let initial_timeout = options.connect_timeout;
     let mut connector = PeerConnector {
         address: &address,
+        timeout: options.connect_timeout,
         options,
-        timeout: initial_timeout,
         timeout_max: connect_timeout_max,
         spawner,
     };
@@ -419,28 +418,12 @@ async fn run_connection(
         let Some((_, queued)) = waiting.queued.pop_front() else {
             continue;
         };
-        let QueuedPeerRequest {
-            request,
-            on_response,
-        } = queued;
 
         let started = match connected {
-            Ok(open) => start_request(&open, request).await,
+            Ok(open) => start_request(&open, queued.request).await,
             Err(error) => Err(error),
         };
-        match started {
-            Ok(in_flight) => {
-                let address = address.clone();
-                spawner.spawn(async move {
-                    let result = match in_flight.response().await {
-                        Ok(body) => Ok(body),
-                        Err(error) => Err(peer_error(&address, initial_timeout, error).await),
-                    };
-                    on_response(result);
-                });
-            }
-            Err(error) => on_response(Err(peer_error(&address, initial_timeout, error).await)),
-        }
+        connector.respond(started, queued.on_response).await;
     }
 }
 
@@ -456,6 +439,29 @@ struct PeerConnector<'a> {
 }
 
 impl PeerConnector<'_> {
+    /// Passes the outcome of a request to `on_response`. Waits for a request that was `started` in a task of its own,
+    /// so that the next request can be sent meanwhile.
+    async fn respond(
+        &self,
+        started: Result<RawInFlightRequest, ChannelError>,
+        on_response: ResponseCallback,
+    ) {
+        let timeout = self.options.connect_timeout;
+        let in_flight = match started {
+            Ok(in_flight) => in_flight,
+            Err(error) => return on_response(Err(peer_error(self.address, timeout, error).await)),
+        };
+
+        let address = self.address.to_owned();
+        self.spawner.spawn(async move {
+            let result = match in_flight.response().await {
+                Ok(body) => Ok(body),
+                Err(error) => Err(peer_error(&address, timeout, error).await),
+            };
+            on_response(result);
+        });
+    }
+
     /// Makes one connection attempt, and meanwhile fails the requests in `waiting` that time out.
     async fn connect(&mut self, waiting: &mut RequestQueue) -> Result<Channel, ChannelError> {
         let initial_timeout = self.options.connect_timeout;
@@ -504,7 +510,7 @@ impl PeerConnector<'_> {
 async fn start_request(
     channel: &Channel,
     request: PeerRequest,
-) -> Result<crate::channel::RawInFlightRequest, ChannelError> {
+) -> Result<RawInFlightRequest, ChannelError> {
     let PeerRequest { key, version, .. } = request;
     let is_supported = channel
         .broker_versions(key)

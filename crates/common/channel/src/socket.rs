@@ -104,14 +104,24 @@ fn poll_read_records(
     let mut total_bytes = 0;
 
     while bytes::BufMut::has_remaining_mut(space) {
-        match pin!(stream.read_buf(space)).poll(cx) {
-            Poll::Ready(Ok(bytes)) if bytes > 0 => total_bytes += bytes,
-            // The next read reports the end or the error again.
-            _ if total_bytes > 0 => break,
-            // A close without close_notify is harmless, because a frame's size prefix reveals a truncation.
-            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => break,
-            nothing => return nothing,
+        let read = pin!(stream.read_buf(space)).poll(cx);
+        if let Poll::Ready(Ok(bytes @ 1..)) = read {
+            total_bytes += bytes;
+            continue;
         }
+
+        // Return the bytes first. The next read reports the end or the error again.
+        if total_bytes > 0 {
+            break;
+        }
+
+        return match read {
+            // A close without close_notify is harmless, because a frame's size prefix reveals a truncation.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Poll::Ready(Ok(0))
+            }
+            nothing => nothing,
+        };
     }
 
     Poll::Ready(Ok(total_bytes))

@@ -245,6 +245,7 @@ impl OpenConnections {
             .count()
     }
 
+    /// Checks that one more connection from `address` may become busy, within the limits per address and in total.
     fn check_busy_limits(&self, address: IpAddr) -> Result<(), LimitError> {
         let ListenerLimits {
             connections,

@@ -248,6 +248,7 @@ impl Request {
         collected
     }
 
+    /// Reads the whole body. Fails if it is too large, or arrives too slowly.
     async fn collect_body(&self, body: &mut Incoming) -> Result<Bytes, LimitError> {
         let limit = if self.is_authenticated() {
             BODY_BYTES_MAX
@@ -299,6 +300,7 @@ impl Request {
         self.0.memory.lock().force_resize(bytes);
     }
 
+    /// Returns the next chunk of the body, or `None` at its end. Reserves memory for it if the client is authenticated.
     async fn read_chunk(
         &self,
         body: &mut Incoming,

@@ -18,6 +18,7 @@ use hyper::body::{Body as _, Frame, Incoming, SizeHint};
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use network::TlsServer;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -69,29 +70,34 @@ pub async fn serve(listener: Listener, router: Router) -> io::Error {
         forwarding_secret: listener.forwarding_secret.clone(),
     });
 
-    let serve_client = async move |mut stream: ConnectionStream| {
-        if let Some(tls) = tls {
-            stream = stream.upgrade_to_tls(&tls).await?;
-        }
-
-        let connection = stream.connection().clone();
-        server
-            .serve(&mut stream, connection)
-            .await
-            .map_err(io::Error::other)?;
-
-        // Closing with unread input would reset the connection, and the client would not see why its request was
-        // rejected.
-        let mut sink = tokio::io::sink();
-        let discard_input = tokio::io::copy(&mut stream, &mut sink);
-        tokio::time::timeout(CLOSE_LINGER_TIMEOUT, discard_input)
-            .await?
-            .map(drop)
-    };
-
     listener
-        .accept_loop(move |stream| serve_client.clone()(stream))
+        .accept_loop(move |stream| serve_client(Rc::clone(&server), tls.clone(), stream))
         .await
+}
+
+/// Serves the requests of one connection, after its TLS handshake if there is one, and closes it gracefully.
+async fn serve_client(
+    server: Rc<Server>,
+    tls: Option<Arc<TlsServer>>,
+    mut stream: ConnectionStream,
+) -> io::Result<()> {
+    if let Some(tls) = tls {
+        stream = stream.upgrade_to_tls(&tls).await?;
+    }
+
+    let connection = stream.connection().clone();
+    server
+        .serve(&mut stream, connection)
+        .await
+        .map_err(io::Error::other)?;
+
+    // Closing with unread input would reset the connection, and the client would not see why its request was
+    // rejected.
+    let mut sink = tokio::io::sink();
+    let discard_input = tokio::io::copy(&mut stream, &mut sink);
+    tokio::time::timeout(CLOSE_LINGER_TIMEOUT, discard_input)
+        .await?
+        .map(drop)
 }
 
 /// Serves a single connection from a local client over any transport, such as an in-memory buffer in a fuzz target.
@@ -116,6 +122,7 @@ pub async fn serve_connection(
 }
 
 impl Server {
+    /// Responds to the HTTP/1 requests on `stream` until it closes.
     async fn serve(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -155,6 +162,8 @@ impl Server {
         address.parse().ok()
     }
 
+    /// Routes a request if its host and its forwarded address are acceptable. The response keeps the connection busy,
+    /// and counts toward the memory budget, until it has been sent.
     async fn respond(
         &self,
         request: hyper::Request<Incoming>,

@@ -22,7 +22,7 @@ use crate::service::{
 use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
 use input::{CONTENDED_GRACE_PERIOD, ReceiveBuffer, ReceiveOutcome};
-use output::{SendOutcome, SendQueue};
+use output::{SendFailure, SendOutcome, SendQueue};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -99,6 +99,43 @@ impl FrameTimeBudget {
     }
 }
 
+/// The result of one round of reading requests and sending responses.
+enum RoundOutcome {
+    /// Something was read, handled or sent, so another round may achieve more.
+    Progress,
+    /// Nothing can be done until the task is woken.
+    Blocked,
+    /// The turn has had its one slice of file data, and the response that is due needs another turn.
+    ResponseDeferred,
+    /// The turn has taken so long that other connections may have received requests.
+    TimeUp,
+}
+
+/// Notices the start of the node's shutdown, without polling the shutdown future in every turn. Each poll of that
+/// future takes a lock that all connections share.
+struct ShutdownWatch<'a, F> {
+    started: Pin<&'a mut F>,
+    is_waker_registered: bool,
+    has_started: bool,
+}
+
+impl<F: Future> ShutdownWatch<'_, F> {
+    /// Returns true once, in the first turn after shutdown has started.
+    fn poll_start(&mut self, signal: &ShutdownSignal, cx: &mut Context<'_>) -> bool {
+        // The task's waker never changes, so one poll registers it for good.
+        let should_poll = !self.is_waker_registered || signal.has_unobserved_start();
+        if self.has_started || !should_poll {
+            return false;
+        }
+
+        // If Tokio's cooperative scheduling budget has run out, the poll does not register the waker and must be
+        // repeated.
+        self.is_waker_registered |= tokio::task::coop::has_budget_remaining();
+        self.has_started = self.started.as_mut().poll(cx).is_ready();
+        self.has_started
+    }
+}
+
 struct Connection<S: Service> {
     transport: Transport,
     cx: ConnectionContext<S::Session>,
@@ -114,6 +151,8 @@ struct Connection<S: Service> {
     output: SendQueue,
     unsent_response_reservation: ResponseReservation,
     time_budget: FrameTimeBudget,
+    /// Whether a slice of file data has been sent in the current turn.
+    has_sent_file_slice: bool,
     last_active_at: Instant,
     /// When the socket was last read. No read happens while a complete frame is waiting.
     last_received_at: Instant,
@@ -131,24 +170,16 @@ pub(crate) async fn run<S: Service>(
 ) {
     let mut shutdown = resources.shutdown.clone();
     let mut connection = Connection::new(transport, peer, resources);
-    let mut shutdown_started = pin!(shutdown.wait_started());
+    let mut shutdown_watch = ShutdownWatch {
+        started: pin!(shutdown.wait_started()),
+        is_waker_registered: false,
+        has_started: false,
+    };
     let idle_max = connection.resources.options.idle_max;
     let mut idle_timer = pin!(tokio::time::sleep(idle_max.unwrap_or(Duration::ZERO)));
 
-    let mut is_waker_registered = false;
-    let mut is_shutting_down = false;
     let close_reason = std::future::poll_fn(|cx| {
-        // Each poll of the shutdown future takes a lock shared by all connections. So poll it only once to register the
-        // task's waker, which never changes, and then again when shutdown starts. If Tokio's cooperative scheduling
-        // budget has run out, the first poll does not register the waker and must be repeated.
-        let should_poll_shutdown =
-            !is_waker_registered || connection.resources.shutdown.has_unobserved_start();
-        is_waker_registered = is_waker_registered || tokio::task::coop::has_budget_remaining();
-        if should_poll_shutdown
-            && !is_shutting_down
-            && shutdown_started.as_mut().poll(cx).is_ready()
-        {
-            is_shutting_down = true;
+        if shutdown_watch.poll_start(&connection.resources.shutdown, cx) {
             connection.is_closing = true;
         }
 
@@ -172,7 +203,7 @@ pub(crate) async fn run<S: Service>(
 
     // Closing a socket with unread requests resets the connection, which would discard responses that the peer
     // has not read yet.
-    if is_shutting_down {
+    if shutdown_watch.has_started {
         // Box the `linger` future so that its buffer does not increase the size of every connection's future (S13 in
         // docs/internals/attacks.md).
         Box::pin(linger_until_peer_closes(connection.transport.socket())).await;
@@ -242,6 +273,7 @@ impl<S: Service> Connection<S> {
             output: SendQueue::default(),
             unsent_response_reservation,
             time_budget: FrameTimeBudget::default(),
+            has_sent_file_slice: false,
             last_active_at: Instant::now(),
             last_received_at: Instant::now(),
             is_closing: false,
@@ -260,57 +292,74 @@ impl<S: Service> Connection<S> {
     /// connections.
     fn poll_connection(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.time_budget = FrameTimeBudget::default();
-        let mut has_sent_file_slice = false;
+        self.has_sent_file_slice = false;
 
         for _ in 0..IO_ROUNDS_BEFORE_YIELD {
-            let has_received = match self.receive(cx) {
-                Ok(has_received) => has_received,
-                Err(reason) => return Poll::Ready(reason),
-            };
-            let has_queued = self.queue_ready_responses(cx);
-
-            // Send at most one chunk of file data before yielding. If only a response's trailing in-memory bytes
-            // remain, send them before yielding too, because the peer cannot use the response until it is complete.
-            if has_sent_file_slice && !self.output.is_empty() && !self.output.all_ranges_sent() {
-                break;
-            }
-
-            let has_sent = match self
-                .output
-                .send(&mut self.transport, &*self.resources.service, cx)
-            {
-                Ok(SendOutcome::NoProgress) => false,
-                Ok(SendOutcome::Sent {
-                    bytes,
-                    completes_file_slice,
-                }) => {
-                    self.resources.options.observer.bytes_sent(bytes);
-                    self.last_active_at = Instant::now();
-                    has_sent_file_slice |= completes_file_slice;
-                    true
+            match self.run_round(cx) {
+                Ok(RoundOutcome::Progress) => {}
+                Ok(RoundOutcome::Blocked) => return Poll::Pending,
+                Ok(RoundOutcome::ResponseDeferred) => break,
+                Ok(RoundOutcome::TimeUp) => {
+                    wake_after_io_poll(cx);
+                    return Poll::Pending;
                 }
-                Err(None) => return Poll::Ready(CloseReason::Normal),
-                Err(Some(reason)) => return Poll::Ready(CloseReason::Abnormal(reason)),
-            };
-
-            if let Some(reason) = self.take_close_reason() {
-                return Poll::Ready(reason);
-            }
-
-            // Yield between the slices of a large response, since other connections may have received requests.
-            if self.time_budget.is_exhausted
-                || (has_sent_file_slice && self.output.is_sending_file())
-            {
-                wake_after_io_poll(cx);
-                return Poll::Pending;
-            }
-            if !(has_received || has_queued || has_sent) {
-                return Poll::Pending;
+                Err(reason) => return Poll::Ready(reason),
             }
         }
 
+        // Work remains, so run again after the other tasks.
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Reads once and sends once. Fails with the reason if the connection must close.
+    fn run_round(&mut self, cx: &mut Context<'_>) -> Result<RoundOutcome, CloseReason> {
+        let has_received = self.receive(cx)?;
+        let has_queued = self.queue_ready_responses(cx);
+
+        if self.must_defer_response() {
+            return Ok(RoundOutcome::ResponseDeferred);
+        }
+
+        let has_sent = self.send(cx)?;
+        if let Some(reason) = self.take_close_reason() {
+            return Err(reason);
+        }
+
+        let is_between_file_slices = self.has_sent_file_slice && self.output.is_sending_file();
+        if self.time_budget.is_exhausted || is_between_file_slices {
+            Ok(RoundOutcome::TimeUp)
+        } else if has_received || has_queued || has_sent {
+            Ok(RoundOutcome::Progress)
+        } else {
+            Ok(RoundOutcome::Blocked)
+        }
+    }
+
+    /// Returns whether the queued output must wait for the next turn. A turn sends at most one slice of file data. It
+    /// still sends the in-memory bytes that end that response, because the peer cannot use an incomplete response.
+    fn must_defer_response(&self) -> bool {
+        self.has_sent_file_slice && !self.output.is_empty() && !self.output.all_ranges_sent()
+    }
+
+    /// Sends queued responses with one system call. Returns whether any bytes were sent.
+    fn send(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
+        let service = &*self.resources.service;
+
+        match self.output.send(&mut self.transport, service, cx) {
+            Ok(SendOutcome::NoProgress) => Ok(false),
+            Ok(SendOutcome::Sent {
+                bytes,
+                completes_file_slice,
+            }) => {
+                self.resources.options.observer.bytes_sent(bytes);
+                self.last_active_at = Instant::now();
+                self.has_sent_file_slice |= completes_file_slice;
+                Ok(true)
+            }
+            Err(SendFailure::PeerDisconnected) => Err(CloseReason::Normal),
+            Err(failure) => Err(CloseReason::Abnormal(failure.to_string())),
+        }
     }
 
     /// Returns the reason to close the connection, once everything that must precede the close has been sent.
@@ -541,42 +590,48 @@ impl<S: Service> Connection<S> {
     /// Closes the connection if it has been idle for too long, or if its peer is too slow while holding memory that
     /// other connections need. A connection does not count as idle while the service is preparing a response for it.
     fn poll_idle(&mut self, cx: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<CloseReason> {
-        let idle_max = self.resources.options.idle_max;
+        let has_idle_timeout = self.resources.options.idle_max.is_some();
 
-        // Without an idle timeout, the timer is used only for slow peers.
-        match self.slow_peer_deadline() {
-            Some(deadline) if idle_max.is_none() || deadline < timer.deadline() => {
-                timer.as_mut().reset(deadline)
+        if let Some(deadline) = self.slow_peer_deadline() {
+            // With an idle timeout, the timer is always running, and must only be brought forward.
+            if !has_idle_timeout || deadline < timer.deadline() {
+                timer.as_mut().reset(deadline);
             }
-            None if idle_max.is_none() => return Poll::Pending,
-            _ => {}
+        } else if !has_idle_timeout {
+            return Poll::Pending;
         }
 
         while timer.as_mut().poll(cx).is_ready() {
-            let now = Instant::now();
-            if let Some(reason) = self.slow_close_reason(now) {
-                self.resources.options.observer.slow_request_closed();
-                return Poll::Ready(CloseReason::Abnormal(reason.to_owned()));
+            match self.check_deadlines(Instant::now()) {
+                Ok(Some(next_check)) => timer.as_mut().reset(next_check),
+                Ok(None) => break,
+                Err(reason) => return Poll::Ready(reason),
             }
-
-            let idle_deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
-            if idle_deadline.is_some_and(|deadline| deadline <= now) {
-                tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
-                return Poll::Ready(CloseReason::Normal);
-            }
-
-            // Schedule another slow-peer check even if no other connection is waiting for memory now, because one may
-            // start waiting later.
-            let slow_peer_check = self
-                .slow_peer_deadline()
-                .map(|deadline| deadline.max(now + CONTENDED_GRACE_PERIOD));
-            let Some(next_check) = earliest(slow_peer_check, idle_deadline) else {
-                return Poll::Pending;
-            };
-            timer.as_mut().reset(next_check);
         }
 
         Poll::Pending
+    }
+
+    /// Fails if the connection is too slow or has been idle for too long. Otherwise returns when to check again.
+    fn check_deadlines(&self, now: Instant) -> Result<Option<Instant>, CloseReason> {
+        if let Some(reason) = self.slow_close_reason(now) {
+            self.resources.options.observer.slow_request_closed();
+            return Err(CloseReason::Abnormal(reason.to_owned()));
+        }
+
+        let idle_max = self.resources.options.idle_max;
+        let idle_deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
+        if idle_deadline.is_some_and(|deadline| deadline <= now) {
+            tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
+            return Err(CloseReason::Normal);
+        }
+
+        // Schedule another slow-peer check even if no other connection is waiting for memory now, because one may
+        // start waiting later.
+        let slow_peer_check = self
+            .slow_peer_deadline()
+            .map(|deadline| deadline.max(now + CONTENDED_GRACE_PERIOD));
+        Ok(earliest(slow_peer_check, idle_deadline))
     }
 
     /// Returns the deadline after which this connection is closed as too slow, provided that other connections need its

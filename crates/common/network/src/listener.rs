@@ -8,7 +8,7 @@ use crate::connection::{self, ConnectionResources};
 use crate::descriptors::{DescriptorPriority, DescriptorUsage, descriptor_limit};
 use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
-use crate::quotas::{ConnectionPermit, ListenerRole};
+use crate::quotas::{ConnectionPermit, ListenerRole, Rejection};
 use crate::service::{ConnectionInfo, Service};
 use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
@@ -250,6 +250,7 @@ impl Acceptor {
         Ok(())
     }
 
+    /// Accepts connections, and hands them to the event loops in turn.
     async fn accept_forever(&self, socket: &TcpListener) {
         let mut loop_index = 0_usize;
 
@@ -292,24 +293,7 @@ impl Acceptor {
 
         // Deregister the socket from this runtime's reactor, since it moves to the event loop's runtime.
         let stream = stream.into_std()?;
-        stream.set_nodelay(true)?;
-        let socket = socket2::SockRef::from(&stream);
-        socket.set_keepalive(true)?;
-        if let Some(bytes) = self.options.send_buffer_bytes {
-            socket.set_send_buffer_size(bytes)?;
-        }
-        let local = to_canonical_addr(stream.local_addr()?);
-
-        if let Some(name) = &self.congestion_control
-            && !is_local(remote, local)
-            && let Err(error) = socket.set_tcp_congestion(name)
-        {
-            // Only log the failure, because a sandbox may forbid changing the congestion control algorithm. The
-            // connection still works with the algorithm that it inherited from the listening socket.
-            self.warn_rate_limited(&format!(
-                "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
-            ));
-        }
+        let local = self.configure(&stream, remote)?;
 
         let listener = Arc::clone(&self.options.name);
         let peer = ConnectionInfo {
@@ -332,12 +316,41 @@ impl Acceptor {
             .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
 
+    /// Sets the socket options of a new connection, and returns its local address.
+    fn configure(
+        &self,
+        stream: &std::net::TcpStream,
+        remote: SocketAddr,
+    ) -> io::Result<SocketAddr> {
+        stream.set_nodelay(true)?;
+        let socket = socket2::SockRef::from(stream);
+        socket.set_keepalive(true)?;
+        if let Some(bytes) = self.options.send_buffer_bytes {
+            socket.set_send_buffer_size(bytes)?;
+        }
+        let local = to_canonical_addr(stream.local_addr()?);
+
+        // The listening socket has an algorithm without pacing, which only local connections keep.
+        if let Some(name) = &self.congestion_control
+            && !is_local(remote, local)
+            && let Err(error) = socket.set_tcp_congestion(name)
+        {
+            // Only log the failure, because a sandbox may forbid changing the congestion control algorithm. The
+            // connection still works with the algorithm that it inherited from the listening socket.
+            self.warn_rate_limited(&format!(
+                "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
+            ));
+        }
+
+        Ok(local)
+    }
+
     /// Applies the file descriptor limit and the connection quotas. Returns the reason for a rejection.
     async fn admit(
         &self,
         stream: &TcpStream,
         remote: SocketAddr,
-    ) -> Result<ConnectionPermit, String> {
+    ) -> Result<ConnectionPermit, Rejection> {
         let quotas = &self.options.quotas;
         let usage = DescriptorUsage {
             limit: descriptor_limit(),
@@ -350,16 +363,13 @@ impl Acceptor {
         let has_descriptor = usage.admits(DescriptorPriority::Client)
             || usage.admits(self.descriptor_priority(remote));
         if !has_descriptor {
-            let DescriptorUsage {
-                connections, limit, ..
-            } = usage;
-            return Err(format!(
-                "too few file descriptors are left ({connections} connections are open, and the limit on open files \
-                 is {limit}); raise the limit"
-            ));
+            return Err(Rejection::Descriptors {
+                connections: usage.connections,
+                limit: usage.limit,
+            });
         }
 
-        Ok(quotas.admit(remote, self.options.role).await?)
+        quotas.admit(remote, self.options.role).await
     }
 
     fn descriptor_priority(&self, remote: SocketAddr) -> DescriptorPriority {
@@ -429,6 +439,7 @@ impl ConnectionLoop {
         }
     }
 
+    /// Starts the task that runs a connection, after its TLS handshake if the listener uses TLS.
     fn spawn_connection<S: Service>(
         &self,
         accepted: AcceptedConnection,

@@ -99,6 +99,22 @@ struct ConnectionCounts {
     creation_rates_by_ip: BTreeMap<IpAddr, Rate>,
 }
 
+/// The reason why a new connection is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("its address has reached max.connections.per.ip")]
+    ConnectionsPerIp,
+    #[error("its address has exceeded its connection_creation_rate quota")]
+    CreationRatePerIp,
+    #[error("the broker has reached max.connections")]
+    Connections,
+    #[error(
+        "too few file descriptors are left ({connections} connections are open, and the limit on open files \
+     is {limit}); raise the limit"
+    )]
+    Descriptors { connections: usize, limit: usize },
+}
+
 impl ConnectionQuotas {
     /// Creates the quotas with no connections counted.
     #[must_use]
@@ -147,7 +163,7 @@ impl ConnectionQuotas {
         self: &Arc<Self>,
         remote: SocketAddr,
         role: ListenerRole,
-    ) -> Result<ConnectionPermit, &'static str> {
+    ) -> Result<ConnectionPermit, Rejection> {
         let ip = remote.ip().to_canonical();
 
         loop {
@@ -178,7 +194,7 @@ impl ConnectionQuotas {
 
         let from_ip = counts.per_ip.get(&ip).copied().unwrap_or(0);
         if from_ip >= limits.max_connections_from(ip) {
-            return AdmissionDecision::Rejected("its address has reached max.connections.per.ip");
+            return AdmissionDecision::Rejected(Rejection::ConnectionsPerIp);
         }
 
         let now = MonotonicTime(0).plus(self.started_at.elapsed());
@@ -186,32 +202,17 @@ impl ConnectionQuotas {
         if let Some(quota) = ip_quota {
             let ip_rate = counts.creation_rate(now, limits.window, ip);
             if !ip_rate.throttle_time(now, limits.window, quota).is_zero() {
-                return AdmissionDecision::Rejected(
-                    "its address has exceeded its connection_creation_rate quota",
-                );
+                return AdmissionDecision::Rejected(Rejection::CreationRatePerIp);
             }
         }
 
-        let is_exempt = role == ListenerRole::InterBroker;
-        if counts.total >= limits.connections_max && !is_exempt {
-            // On a listener shared with other brokers, a waiting client would block the brokers behind it in the
-            // listen backlog. There, a connection is admitted or rejected immediately.
-            if role != ListenerRole::Shared || limits.broker_hosts.is_empty() {
-                return AdmissionDecision::NodeAtLimit;
+        if role != ListenerRole::InterBroker {
+            if let Some(refusal) = limits.check_connections_max(ip, role, counts.total, from_ip) {
+                return refusal;
             }
-            if !limits.admits_extra_broker_connection(ip, counts.total, from_ip) {
-                return AdmissionDecision::Rejected("the broker has reached max.connections");
-            }
-        }
-
-        if limits.creation_rate_max.is_finite() && !is_exempt {
-            let wait = counts
-                .rate
-                .throttle_time(now, limits.window, limits.creation_rate_max);
-            if !wait.is_zero() {
+            if let Err(wait) = counts.try_record_creation(now, &limits) {
                 return AdmissionDecision::Throttled(wait);
             }
-            counts.rate.record(now, limits.window, 1.0);
         }
 
         // Only now does the connection count toward its address's rate, because one that has to wait passes
@@ -224,6 +225,29 @@ impl ConnectionQuotas {
         counts.total += 1;
         counts.per_ip.insert(ip, from_ip + 1);
         AdmissionDecision::Admitted
+    }
+}
+
+impl ConnectionCounts {
+    /// Counts a connection toward `max.connection.creation.rate`. If that rate is exceeded, returns the time to wait.
+    fn try_record_creation(
+        &mut self,
+        now: MonotonicTime,
+        limits: &QuotaLimits,
+    ) -> Result<(), Duration> {
+        if !limits.creation_rate_max.is_finite() {
+            return Ok(());
+        }
+
+        let wait = self
+            .rate
+            .throttle_time(now, limits.window, limits.creation_rate_max);
+        if !wait.is_zero() {
+            return Err(wait);
+        }
+
+        self.rate.record(now, limits.window, 1.0);
+        Ok(())
     }
 }
 
@@ -246,6 +270,31 @@ impl QuotaLimits {
         }
 
         self.max_connections_per_ip
+    }
+
+    /// Returns what happens to a connection that `max.connections` keeps out, or `None` if it may open. `total`
+    /// connections are open, `from_ip` of them from `ip`.
+    fn check_connections_max(
+        &self,
+        ip: IpAddr,
+        role: ListenerRole,
+        total: usize,
+        from_ip: usize,
+    ) -> Option<AdmissionDecision> {
+        if total < self.connections_max {
+            return None;
+        }
+
+        // On a listener shared with other brokers, a waiting client would block the brokers behind it in the
+        // listen backlog. There, a connection is admitted or rejected immediately.
+        let is_shared_with_brokers = role == ListenerRole::Shared && !self.broker_hosts.is_empty();
+        if !is_shared_with_brokers {
+            Some(AdmissionDecision::NodeAtLimit)
+        } else if self.admits_extra_broker_connection(ip, total, from_ip) {
+            None
+        } else {
+            Some(AdmissionDecision::Rejected(Rejection::Connections))
+        }
     }
 
     /// Returns whether `ip` is another broker that may connect although the `total` connections have reached
@@ -278,7 +327,7 @@ impl ConnectionCounts {
 
 enum AdmissionDecision {
     Admitted,
-    Rejected(&'static str),
+    Rejected(Rejection),
     NodeAtLimit,
     Throttled(Duration),
 }

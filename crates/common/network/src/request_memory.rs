@@ -160,23 +160,34 @@ impl RequestReservation {
             return ReserveOutcome::Unavailable;
         };
         self.join_wait_queue(state, position, cx);
-        if state.active > 0 {
+        self.grant_if_deadlocked(&memory, state, extra_bytes)
+    }
+
+    /// Lets this waiting connection exceed the limit, if it is the first waiter and every connection that holds memory
+    /// is waiting for more. None of them would ever release any otherwise.
+    fn grant_if_deadlocked(
+        &mut self,
+        memory: &RequestMemory,
+        state: &mut RequestMemoryState,
+        extra_bytes: usize,
+    ) -> ReserveOutcome {
+        let is_deadlocked = state.active == 0;
+        if !is_deadlocked {
             memory
                 .waiter_count
                 .store(state.waiters.len(), Ordering::Relaxed);
             return ReserveOutcome::Unavailable;
         }
 
-        // Every connection that holds memory is waiting for more, so none would ever release any. Break the deadlock by
-        // letting the first waiter exceed the limit.
-        if state.first_waiter() == Some(position) {
-            self.may_exceed_limit = true;
-            self.acquire(&memory, state, extra_bytes);
-            return ReserveOutcome::Granted;
+        if state.first_waiter() != self.queue_position {
+            // The first waiter breaks the deadlock when it tries again.
+            memory.wake_first_waiter(state);
+            return ReserveOutcome::Unavailable;
         }
 
-        memory.wake_first_waiter(state);
-        ReserveOutcome::Unavailable
+        self.may_exceed_limit = true;
+        self.acquire(memory, state, extra_bytes);
+        ReserveOutcome::Granted
     }
 
     /// Adds this connection to the wait queue, or updates its waker if it is already there.

@@ -5,7 +5,7 @@
 
 mod kernel_tls;
 
-pub(crate) use kernel_tls::KernelTls;
+pub(crate) use kernel_tls::{KernelTls, KeyLimitReached};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;

@@ -259,6 +259,7 @@ impl Channel {
             .await
     }
 
+    /// Queues a frame for sending, and returns the handle that waits up to `timeout` for its response.
     async fn start_frame(
         &self,
         frame: RequestFrame,
@@ -306,6 +307,7 @@ impl Channel {
         is_written.await.map_err(|_| self.closed_error())
     }
 
+    /// Encodes a request with the channel's next correlation ID.
     fn encode_frame(
         &self,
         key: ApiKey,

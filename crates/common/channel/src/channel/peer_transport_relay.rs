@@ -37,32 +37,36 @@ pub(super) async fn relay_requests(
             return;
         };
 
-        let frame = &command.frame;
-        let mut reader = Reader::new(&frame[SIZE_BYTES..]);
-        let header = frame::decode_request_header(&mut reader)
-            .expect("a channel always writes complete request headers");
-        let key = ApiKey::from_code(header.key).expect("a channel only sends known API keys");
-        let body = frame[frame.len() - reader.remaining()..].to_vec();
-
+        let request = to_peer_request(&command.frame, timeout, &on_progress);
         let pending = RelayedRequest {
-            key,
-            version: header.version,
+            key: request.key,
+            version: request.version,
             correlation_id: command.correlation_id,
             completion: command.completion,
             state: Arc::clone(&state),
-        };
-        let request = PeerRequest {
-            key,
-            version: header.version,
-            body,
-            timeout,
-            on_progress: Some(on_progress.clone()),
         };
         peers.send(
             &to,
             request,
             Box::new(|response| pending.complete(response)),
         );
+    }
+}
+
+/// Splits a request frame, which starts with its size, into its API, version and body.
+fn to_peer_request(frame: &[u8], timeout: Duration, on_progress: &ProgressCallback) -> PeerRequest {
+    let mut reader = Reader::new(&frame[SIZE_BYTES..]);
+    let header = frame::decode_request_header(&mut reader)
+        .expect("a channel always writes complete request headers");
+    let key = ApiKey::from_code(header.key).expect("a channel only sends known API keys");
+    let body = frame[frame.len() - reader.remaining()..].to_vec();
+
+    PeerRequest {
+        key,
+        version: header.version,
+        body,
+        timeout,
+        on_progress: Some(on_progress.clone()),
     }
 }
 

@@ -65,6 +65,7 @@ impl ResponseBuffer {
 
         let buffered = self.bytes.len();
         let frame_bytes = self.first_frame_bytes()?.unwrap_or(0);
+        // The frame's size prefix is not trusted with more than twice the bytes that have arrived.
         let trusted_bytes = PREALLOCATED_BYTES_MAX.max(2 * buffered);
         let desired = frame_bytes.clamp(FIRST_READ_BYTES, trusted_bytes);
         assert!(desired > buffered, "complete frames must be taken first");

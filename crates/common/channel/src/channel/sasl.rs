@@ -35,7 +35,7 @@ pub(super) async fn authenticate(
     let credentials = login
         .current_credentials()
         .await
-        .map_err(|reason| failed(&reason))?;
+        .map_err(|error| failed(&error.to_string()))?;
     let credentials = credentials.expect("every login except Kerberos has a password or token");
     let mut client = SaslClient::new(login.mechanism, &credentials, &random_hex())
         .map_err(|error| failed(&error))?;
@@ -88,6 +88,7 @@ async fn authenticate_with_kerberos(
     }
 }
 
+/// Tells the broker which mechanism follows. Fails if the broker has not enabled it.
 async fn send_handshake(channel: &Channel, mechanism: Mechanism) -> Result<(), ChannelError> {
     // After version 0, the SASL messages are not wrapped in Kafka requests. Every broker since Kafka 1.0 has version 1.
     let version = channel.negotiate_version::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;

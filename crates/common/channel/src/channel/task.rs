@@ -279,6 +279,7 @@ impl ConnectionTask {
         has_accepted
     }
 
+    /// Queues a request's frame for sending, and registers what its caller waits for: the response or the write.
     fn enqueue(&mut self, command: SendCommand) {
         self.record_activity();
         self.unsent_bytes += command.frame.len();
@@ -327,6 +328,7 @@ impl ConnectionTask {
         }
     }
 
+    /// Records that the next `sent` bytes of the send queue were written, and removes the frames that are complete.
     fn advance_send_queue(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
         self.written_bytes += sent as u64;
@@ -366,6 +368,7 @@ impl ConnectionTask {
         Ok(true)
     }
 
+    /// Passes a response frame to the oldest in-flight request. Fails if it is the response to another request.
     fn complete_oldest_request(&mut self, frame: Vec<u8>) -> io::Result<()> {
         let Some(awaited) = self.in_flight.pop_front() else {
             return Err(io::Error::other(

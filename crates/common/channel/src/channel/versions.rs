@@ -60,6 +60,7 @@ fn decode_api_versions(body: &[u8], version: i16) -> Result<ApiVersionsResponse<
     ApiVersionsResponse::decode(&mut Reader::new(body), version).map_err(failed)
 }
 
+/// Extracts the broker's API versions and feature levels. Fails if the response has an error.
 fn parse_response(
     channel: &Channel,
     response: &ApiVersionsResponse<'_>,

@@ -1,5 +1,6 @@
 //! Fetches OAuth tokens from an identity provider with the client credentials grant (RFC 6749, 4.4).
 
+use super::error::TokenError;
 use crate::http_client::{HttpTimeouts, PostForm, fetch_from_identity_provider_with_timeouts};
 use auth::{Secret, parse_login_module};
 use base64::Engine;
@@ -26,6 +27,7 @@ pub(crate) struct TokenEndpoint {
 }
 
 impl TokenEndpoint {
+    /// Reads the client's credentials, scope and connection settings for the token endpoint at `url`.
     pub(super) fn from_configs(
         url: String,
         get_config: &dyn Fn(&str) -> Option<String>,
@@ -69,15 +71,7 @@ impl TokenEndpoint {
         // As in Kafka, the `ssl.*` settings for the identity provider are JAAS options. The client's own `ssl.*`
         // configs apply only to brokers.
         let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
-        let defaults = HttpTimeouts::default();
-        let timeouts = HttpTimeouts {
-            connect: parse_timeout(
-                get_config,
-                "sasl.login.connect.timeout.ms",
-                defaults.connect,
-            )?,
-            read: parse_timeout(get_config, "sasl.login.read.timeout.ms", defaults.read)?,
-        };
+        let timeouts = parse_timeouts(get_config)?;
 
         Ok(TokenEndpoint {
             url,
@@ -91,7 +85,7 @@ impl TokenEndpoint {
 
     /// Returns a new OAuth token. If the identity provider is slow or fails, returns the previous token as long as it
     /// is still valid. This lets nodes stay connected to each other during an outage of the provider.
-    pub(super) async fn token(&self) -> Result<Secret, String> {
+    pub(super) async fn token(&self) -> Result<Secret, TokenError> {
         let cached = self.cached_token.lock().clone();
         let fallback = match cached {
             Some((token, expires_at)) if Instant::now() + TOKEN_REFRESH_TIMEOUT < expires_at => {
@@ -107,7 +101,7 @@ impl TokenEndpoint {
     }
 
     /// Requests a token from the identity provider, and caches it if the response says when it expires.
-    async fn fetch_token(&self) -> Result<Secret, String> {
+    async fn fetch_token(&self) -> Result<Secret, TokenError> {
         let requested_at = Instant::now();
         let form = PostForm {
             authorization: self.authorization.expose_secret(),
@@ -120,12 +114,17 @@ impl TokenEndpoint {
             self.timeouts,
         )
         .await
-        .map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
+        .map_err(|error| TokenError::Request {
+            url: self.url.clone(),
+            error,
+        })?;
 
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = response["access_token"]
             .as_str()
-            .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
+            .ok_or_else(|| TokenError::MissingToken {
+                url: self.url.clone(),
+            })?;
 
         // The lifetime is counted from the request, so that a slow response cannot extend it.
         let expires_at = response["expires_in"]
@@ -135,6 +134,21 @@ impl TokenEndpoint {
 
         Ok(Secret::new(token))
     }
+}
+
+/// Reads the timeouts of requests to the identity provider.
+fn parse_timeouts(
+    get_config: &dyn Fn(&str) -> Option<String>,
+) -> Result<HttpTimeouts, ConfigError> {
+    let defaults = HttpTimeouts::default();
+    Ok(HttpTimeouts {
+        connect: parse_timeout(
+            get_config,
+            "sasl.login.connect.timeout.ms",
+            defaults.connect,
+        )?,
+        read: parse_timeout(get_config, "sasl.login.read.timeout.ms", defaults.read)?,
+    })
 }
 
 /// Parses the config `name` as a positive number of milliseconds. Returns `default` if it is unset or blank.

@@ -324,18 +324,10 @@ impl ReceiveBuffer {
         let frame_bytes = SIZE_BYTES + body_bytes;
         let missing_bytes = frame_bytes.saturating_sub(buffered);
 
-        let spare_bytes = self.spare_bytes();
-        let is_full = spare_bytes == 0;
-        let ends_within_one_read = missing_bytes <= self.read_bytes;
-        if is_full || (ends_within_one_read && spare_bytes < self.read_bytes) {
-            let growth_bytes = if ends_within_one_read {
-                self.read_bytes
-            } else {
-                missing_bytes.min(buffered.max(BUFFER_BYTES))
-            };
-
+        if let Some(growth_bytes) = self.growth_for_read(missing_bytes) {
             // Wait for memory only if the buffer is full. Otherwise, the rest of the frame may still fit in the
             // existing capacity.
+            let is_full = self.spare_bytes() == 0;
             let wait = if is_full { Some(cx) } else { None };
             self.grow(self.buffer.len() + growth_bytes, frame_bytes, wait);
         }
@@ -344,6 +336,23 @@ impl ReceiveBuffer {
         match self.spare_bytes() {
             0 => Ok(None),
             available_bytes => Ok(Some(desired_bytes.min(available_bytes))),
+        }
+    }
+
+    /// Returns how much spare space the buffer should get before the next read, or `None` if it has enough. The buffer
+    /// starts with a frame that lacks `missing_bytes`.
+    #[inline]
+    fn growth_for_read(&self, missing_bytes: usize) -> Option<usize> {
+        let ends_within_one_read = missing_bytes <= self.read_bytes;
+        let is_full = self.spare_bytes() == 0;
+
+        if ends_within_one_read && (is_full || self.spare_bytes() < self.read_bytes) {
+            Some(self.read_bytes)
+        } else if is_full {
+            // At most double the buffer, because only the received bytes show that the frame size is real.
+            Some(missing_bytes.min(self.buffer.len().max(BUFFER_BYTES)))
+        } else {
+            None
         }
     }
 

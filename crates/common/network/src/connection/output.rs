@@ -5,7 +5,7 @@
 //! encrypted, unless kernel TLS is in use.
 
 use crate::service::{FileSplice, OutgoingResponse, PrefetchFuture, SendFile, Service};
-use crate::transport::Transport;
+use crate::transport::{KeyLimitReached, Transport};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 /// Maximum number of buffers in one vectored send.
 const MAX_IO_SLICES: usize = 64;
@@ -61,6 +61,30 @@ pub(crate) enum SendOutcome {
         bytes: usize,
         completes_file_slice: bool,
     },
+}
+
+/// The reason why a connection can send no more responses.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SendFailure {
+    #[error("the peer has disconnected")]
+    PeerDisconnected,
+    #[error("failed to send a response: {0}")]
+    Offload(JoinError),
+    #[error(transparent)]
+    KeyLimit(#[from] KeyLimitReached),
+    #[error(transparent)]
+    File(#[from] FileReadError),
+}
+
+/// A failure to read the file range of a response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FileReadError {
+    #[error(
+        "unexpected end of file at position {position}: the response needs {missing_bytes} more bytes"
+    )]
+    UnexpectedEof { position: u64, missing_bytes: usize },
+    #[error("failed to read a file at position {position} for a response: {error}")]
+    Io { position: u64, error: io::Error },
 }
 
 /// The queue of outgoing responses.
@@ -127,14 +151,13 @@ impl SendQueue {
         self.queue.push_back(outgoing);
     }
 
-    /// Sends as much as one system call accepts. Returns `Err(None)` if the peer has disconnected, and
-    /// `Err(Some(reason))` for a local failure.
+    /// Sends as much as one system call accepts. After a failure, the connection must be closed.
     pub(crate) fn send(
         &mut self,
         transport: &mut Transport,
         service: &impl Service,
         cx: &mut Context<'_>,
-    ) -> Result<SendOutcome, Option<String>> {
+    ) -> Result<SendOutcome, SendFailure> {
         if self.offloaded_send.is_some() {
             let Poll::Ready(bytes) = self.poll_offloaded_send(cx)? else {
                 return Ok(SendOutcome::NoProgress);
@@ -156,33 +179,9 @@ impl SendQueue {
                 break;
             }
 
-            let sent = match transport {
-                Transport::Plain(_) | Transport::KernelTls(_) => {
-                    let stream = transport.socket();
-                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else {
-                        return Ok(SendOutcome::NoProgress);
-                    };
-                    ready.map_err(|_| None)?;
-
-                    let sent = if in_file {
-                        self.send_file(stream)
-                    } else {
-                        self.send_bytes(stream)
-                    };
-                    if let Ok(bytes) = sent {
-                        self.finish_socket_send(transport, service, in_file, bytes)?;
-                    }
-                    sent
-                }
-                Transport::Tls(_) => match self.send_tls(transport, in_file, cx) {
-                    Poll::Pending => {
-                        self.reset_resident_file_bytes();
-                        return Ok(SendOutcome::NoProgress);
-                    }
-                    Poll::Ready(sent) => sent,
-                },
+            let Poll::Ready(sent) = self.poll_send(transport, service, in_file, cx) else {
+                return Ok(SendOutcome::NoProgress);
             };
-
             match sent {
                 Ok(bytes) => {
                     return Ok(SendOutcome::Sent {
@@ -192,24 +191,54 @@ impl SendQueue {
                 }
                 // The failed send has cleared the socket's readiness, so the next iteration registers the waker.
                 Err(SendError::SocketFull) => {}
-                Err(SendError::Peer) => return Err(None),
-                Err(SendError::File(reason)) => {
+                Err(SendError::Peer) => return Err(SendFailure::PeerDisconnected),
+                Err(SendError::KeyLimit(error)) => return Err(error.into()),
+                Err(SendError::File(error)) => {
                     let range = self.current_range();
                     range.splice.file.on_read_failed(range.position);
-
-                    return Err(Some(reason));
+                    return Err(error.into());
                 }
             }
         }
 
         match transport.poll_flush(cx) {
-            Poll::Ready(Err(_)) => Err(None),
+            Poll::Ready(Err(_)) => Err(SendFailure::PeerDisconnected),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(SendOutcome::NoProgress),
         }
     }
 
+    /// Makes one attempt to send the next bytes, which come from a file if `in_file` is set.
+    #[inline]
+    fn poll_send(
+        &mut self,
+        transport: &mut Transport,
+        service: &impl Service,
+        in_file: bool,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, SendError>> {
+        if let Transport::Tls(_) = transport {
+            let sent = self.send_tls(transport, in_file, cx);
+            if sent.is_pending() {
+                self.reset_resident_file_bytes();
+            }
+            return sent;
+        }
+
+        let stream = transport.socket();
+        ready!(stream.poll_write_ready(cx)).map_err(|_| SendError::Peer)?;
+
+        let bytes = if in_file {
+            self.send_file(stream)?
+        } else {
+            self.send_bytes(stream)?
+        };
+        self.finish_socket_send(transport, service, in_file, bytes)
+            .map_err(SendError::KeyLimit)?;
+        Poll::Ready(Ok(bytes))
+    }
+
     /// Waits for the offloaded send and returns the number of bytes that it sent.
-    fn poll_offloaded_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, String>> {
+    fn poll_offloaded_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, SendFailure>> {
         let Some(offloaded) = &mut self.offloaded_send else {
             return Poll::Ready(Ok(0));
         };
@@ -220,7 +249,7 @@ impl SendQueue {
             Ok(bytes) => Ok(bytes),
             // The offloaded send was canceled before it started.
             Err(error) if error.is_cancelled() => Ok(0),
-            Err(error) => Err(format!("failed to send a response: {error}")),
+            Err(error) => Err(SendFailure::Offload(error)),
         })
     }
 
@@ -232,7 +261,7 @@ impl SendQueue {
         service: &impl Service,
         in_file: bool,
         bytes: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), KeyLimitReached> {
         // After each send, forget which file data was known to be in memory. The socket may stay full for a
         // long time, and the data may be evicted in the meantime.
         self.reset_resident_file_bytes();
@@ -457,20 +486,17 @@ impl SendQueue {
     fn advance_memory_bytes(&mut self, mut sent: usize) {
         self.unsent_bytes -= sent;
 
-        loop {
-            let Some(front) = self.queue.front() else {
-                return;
-            };
+        while let Some(front) = self.queue.front() {
+            // The in-memory bytes are contiguous only up to the response's next file range.
+            let next_range = front.files.get(self.ranges_sent);
+            let run_end = next_range.map_or(front.bytes.len(), |range| range.insert_at);
 
-            let end = front
-                .files
-                .get(self.ranges_sent)
-                .map_or(front.bytes.len(), |range| range.insert_at);
-            let consumed = sent.min(end - self.bytes_sent);
+            let consumed = sent.min(run_end - self.bytes_sent);
             self.bytes_sent += consumed;
             sent -= consumed;
 
-            if self.bytes_sent < end || self.ranges_sent < front.files.len() {
+            let is_complete = self.bytes_sent == run_end && next_range.is_none();
+            if !is_complete {
                 return;
             }
             self.finish_front_response();
@@ -511,7 +537,7 @@ impl SendQueue {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock || is_disconnect(&error) => {
                 return Err(socket_error(error));
             }
-            Err(error) => return Err(file_read_error(position, &error)),
+            Err(error) => return Err(file_read_error(position, error)),
         };
 
         self.advance_file_bytes(sent);
@@ -608,7 +634,7 @@ impl UnsentRange<'_> {
             Ok(read) => transport
                 .poll_write(cx, &[IoSlice::new(&chunk[..read])])
                 .map_err(socket_error),
-            Err(error) => Poll::Ready(Err(file_read_error(self.position, &error))),
+            Err(error) => Poll::Ready(Err(file_read_error(self.position, error))),
         }
     }
 }
@@ -619,12 +645,13 @@ enum SendError {
     /// The peer has disconnected.
     Peer,
     /// Reading the file failed.
-    File(String),
+    File(FileReadError),
+    KeyLimit(KeyLimitReached),
 }
 
 /// With kernel TLS, adds `bytes` to the amount of data encrypted with the current key, which must stay below the key's
 /// usage limit.
-fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), String> {
+fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), KeyLimitReached> {
     if let Transport::KernelTls(tls) = transport {
         tls.record_sent_bytes(bytes)
     } else {
@@ -633,15 +660,14 @@ fn count_tls_key_usage(transport: &mut Transport, bytes: usize) -> Result<(), St
 }
 
 fn unexpected_eof_error(position: u64, left: usize) -> SendError {
-    SendError::File(format!(
-        "unexpected end of file at position {position}: the response needs {left} more bytes"
-    ))
+    SendError::File(FileReadError::UnexpectedEof {
+        position,
+        missing_bytes: left,
+    })
 }
 
-fn file_read_error(position: u64, error: &io::Error) -> SendError {
-    SendError::File(format!(
-        "failed to read a file at position {position} for a response: {error}"
-    ))
+fn file_read_error(position: u64, error: io::Error) -> SendError {
+    SendError::File(FileReadError::Io { position, error })
 }
 
 fn socket_error(error: io::Error) -> SendError {

@@ -28,6 +28,11 @@ const SEND_OVERHEAD_BYTES: u64 = 32;
 const ALERT_RECORD_TYPE: u8 = 21;
 const CLOSE_NOTIFY_ALERT: [u8; 2] = [1, 0];
 
+/// The error for a connection whose key has encrypted [`KEY_BYTES_MAX`] bytes.
+#[derive(Debug, thiserror::Error)]
+#[error("the TLS key reached its 256 GiB limit, and the kernel does not support key updates")]
+pub(crate) struct KeyLimitReached;
+
 /// A socket whose TLS records are encrypted and decrypted by the kernel.
 #[derive(Debug)]
 pub(crate) struct KernelTls {
@@ -91,13 +96,11 @@ impl KernelTls {
     /// # Errors
     ///
     /// Fails if the limit is reached. The connection must then be closed.
-    pub(crate) fn record_sent_bytes(&mut self, sent: usize) -> Result<(), String> {
+    pub(crate) fn record_sent_bytes(&mut self, sent: usize) -> Result<(), KeyLimitReached> {
         let left = self
             .bytes_until_key_limit
             .checked_sub(sent as u64 + SEND_OVERHEAD_BYTES);
-        self.bytes_until_key_limit = left.ok_or(
-            "the TLS key reached its 256 GiB limit, and the kernel does not support key updates",
-        )?;
+        self.bytes_until_key_limit = left.ok_or(KeyLimitReached)?;
         Ok(())
     }
 
