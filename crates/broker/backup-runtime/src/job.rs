@@ -99,11 +99,13 @@ impl BackupJob<'_> {
     ) -> Result<(BackupName, Backup), BackupError> {
         let mut backup = self.capture_metadata(instance).await?;
         let names = self.store.list_backups(Some(instance)).await?;
+        let sequence = match names.last() {
+            Some(last) => last.sequence.saturating_add(1),
+            None => 1,
+        };
         let name = BackupName {
             instance,
-            sequence: names
-                .last()
-                .map_or(1, |last| last.sequence.saturating_add(1)),
+            sequence,
             id,
         };
 

@@ -231,6 +231,7 @@ impl RestorePlan {
         })
     }
 
+    /// Warns about everything that the backup lacks, or that may be processed twice after the restore.
     fn warn_about_backup(&mut self) {
         for problem in self.backup.problems() {
             self.warnings

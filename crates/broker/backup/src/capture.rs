@@ -135,25 +135,8 @@ impl Backup {
         }
 
         for topic in &mut self.topics {
-            // A partition that is new had no records at the time of the previous backup.
-            let new_partition = PartitionBackup {
-                complete_at_ms: previous.time_ms,
-                ..PartitionBackup::default()
-            };
-            let mut partitions = previous_partitions.remove(&topic.id).unwrap_or_default();
-            partitions.resize(topic.partitions.len(), new_partition);
-
-            for partition in &mut partitions {
-                let is_stored = partition
-                    .copy
-                    .chunks
-                    .iter()
-                    .all(|chunk| stored_chunks.contains(&chunk.key));
-                if topic.coverage != Coverage::Copied || !is_stored {
-                    partition.copy = LogCopy::default();
-                }
-            }
-            topic.partitions = partitions;
+            let inherited = previous_partitions.remove(&topic.id).unwrap_or_default();
+            inherit_partitions(topic, inherited, previous.time_ms, stored_chunks);
         }
     }
 
@@ -305,6 +288,7 @@ impl PartitionBackup {
             return None;
         }
 
+        // A restore reads every increment, so a full copy replaces them once they are too many or too large.
         let max_increment_bytes = total_bytes(full).saturating_add(INCREMENT_ALLOWANCE_BYTES);
         if increments.len() >= MAX_INCREMENTAL_CHUNKS
             || total_bytes(increments) > max_increment_bytes
@@ -412,6 +396,35 @@ fn capture_quotas(image: &MetadataImage) -> Vec<QuotaBackup> {
             .collect_map(),
     });
     quotas.collect()
+}
+
+/// Gives a topic the `partitions` of the backup that was taken at `previous_time_ms`. Drops each log copy that the
+/// topic no longer needs, or that has a chunk whose key is not in `stored_chunks`.
+fn inherit_partitions(
+    topic: &mut TopicBackup,
+    mut partitions: Vec<PartitionBackup>,
+    previous_time_ms: i64,
+    stored_chunks: &BTreeSet<String>,
+) {
+    // A partition that is new had no records at the time of the previous backup.
+    let new_partition = PartitionBackup {
+        complete_at_ms: previous_time_ms,
+        ..PartitionBackup::default()
+    };
+    partitions.resize(topic.partitions.len(), new_partition);
+
+    for partition in &mut partitions {
+        let is_stored = partition
+            .copy
+            .chunks
+            .iter()
+            .all(|chunk| stored_chunks.contains(&chunk.key));
+        if topic.coverage != Coverage::Copied || !is_stored {
+            partition.copy = LogCopy::default();
+        }
+    }
+
+    topic.partitions = partitions;
 }
 
 /// Captures the definition of a topic, and decides how its records are backed up. Its partitions have no state yet.

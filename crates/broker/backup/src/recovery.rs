@@ -76,18 +76,7 @@ impl PartitionBackup {
             }
         }
 
-        // A mirror can fetch truncated records again, and then does not upload them twice. Only the epochs of a later
-        // segment can show that, so a truncated segment never ends the log.
-        let Some(latest) = candidates.latest_segment().cloned() else {
-            return candidates;
-        };
-        for segment in truncated {
-            let precedes_latest = segment.last_offset < latest.last_offset
-                && last_epoch(&segment) <= last_epoch(&latest);
-            if precedes_latest {
-                candidates.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
-            }
-        }
+        add_truncated_segments(&mut candidates, truncated);
         candidates
     }
 
@@ -114,19 +103,7 @@ impl PartitionBackup {
         let from = first_known.max(Offset(self.log_start));
         let end = latest.end_offset();
 
-        // `history` says nothing about the records after `latest`.
-        let divergent = stored
-            .iter()
-            .filter(|segment| diverges_before(segment, history, end));
-        let matching = candidates
-            .segments()
-            .filter(|segment| history.matches_segment(segment));
-
-        let mut usable = RemoteLog::default();
-        for segment in matching.chain(divergent) {
-            usable.apply(RemoteLogMetadataEvent::SegmentAdded(segment.clone()));
-        }
-
+        let usable = usable_segments(candidates, stored, history, end);
         let start = usable.readable_start_offset(from, end, history);
         let prefixes = usable.readable_prefixes(start, history);
         let segments = prefixes
@@ -207,6 +184,46 @@ impl TopicBackup {
         let marker_epoch = self.abort_marker_epoch();
         LeaderEpoch(marker_epoch.0.saturating_add(LeaderEpoch::CLUSTER_GAP))
     }
+}
+
+/// Adds the segments that a mirror has truncated, as far as they precede the latest of the `candidates`.
+///
+/// A mirror can fetch truncated records again, and then does not upload them twice. Only the epochs of a later segment
+/// can show that, so a truncated segment never ends the log.
+fn add_truncated_segments(candidates: &mut RemoteLog, truncated: Vec<RemoteSegment>) {
+    let Some(latest) = candidates.latest_segment().cloned() else {
+        return;
+    };
+
+    for segment in truncated {
+        let precedes_latest =
+            segment.last_offset < latest.last_offset && last_epoch(&segment) <= last_epoch(&latest);
+        if precedes_latest {
+            candidates.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
+        }
+    }
+}
+
+/// Returns the `candidates` that match `history`, and the `stored` segments that diverge from it before `end`.
+fn usable_segments(
+    candidates: &RemoteLog,
+    stored: &[RemoteSegment],
+    history: &LeaderEpochHistory,
+    end: Offset,
+) -> RemoteLog {
+    // `history` says nothing about the records from `end` on.
+    let divergent = stored
+        .iter()
+        .filter(|segment| diverges_before(segment, history, end));
+    let matching = candidates
+        .segments()
+        .filter(|segment| history.matches_segment(segment));
+
+    let mut usable = RemoteLog::default();
+    for segment in matching.chain(divergent) {
+        usable.apply(RemoteLogMetadataEvent::SegmentAdded(segment.clone()));
+    }
+    usable
 }
 
 /// Returns whether `segment` starts with records of the log that has `history`, but has others before the offset `end`.

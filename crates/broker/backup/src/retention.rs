@@ -148,30 +148,30 @@ impl Segment {
         });
         let mut segments: Vec<Segment> = remote.collect();
 
+        // The time of the first chunk in the last segment.
         let mut started_at_ms = 0;
         for chunk in &log.chunks {
             let span_ms = chunk.last_timestamp_ms.saturating_sub(started_at_ms);
-            let fits = |last: &Segment| {
-                last.bytes.saturating_add(chunk.bytes) <= config.segment_bytes
-                    && span_ms <= config.segment_ms
-            };
 
-            match segments.last_mut() {
-                Some(last) if fits(last) => {
-                    last.end_offset = chunk.end_offset;
-                    last.bytes += chunk.bytes;
-                    last.timestamp_ms = last.timestamp_ms.max(chunk.last_timestamp_ms);
-                }
-                Some(_) | None => {
-                    started_at_ms = chunk.last_timestamp_ms;
-                    segments.push(Segment {
-                        end_offset: chunk.end_offset,
-                        bytes: chunk.bytes,
-                        timestamp_ms: chunk.last_timestamp_ms,
-                    });
-                }
+            if let Some(last) = segments.last_mut()
+                && last.bytes.saturating_add(chunk.bytes) <= config.segment_bytes
+                && span_ms <= config.segment_ms
+            {
+                last.end_offset = chunk.end_offset;
+                last.bytes += chunk.bytes;
+                last.timestamp_ms = last.timestamp_ms.max(chunk.last_timestamp_ms);
+                continue;
             }
+
+            // The log rolls, because the chunk exceeds `segment.bytes` or `segment.ms`.
+            started_at_ms = chunk.last_timestamp_ms;
+            segments.push(Segment {
+                end_offset: chunk.end_offset,
+                bytes: chunk.bytes,
+                timestamp_ms: chunk.last_timestamp_ms,
+            });
         }
+
         segments
     }
 }
@@ -231,8 +231,14 @@ impl TopicBackup {
         }
 
         let after = TopicConfig::resolve(node_config, &self.configs)?;
+        self.keep_local_retention(before, after);
+        Ok(())
+    }
+
+    /// Sets the local limits of a tiered topic whose retention has been lifted, from config `before` to `after`.
+    fn keep_local_retention(&mut self, before: TopicConfig, after: TopicConfig) {
         let (Some(before), Some(after)) = (before.remote_log, after.remote_log) else {
-            return Ok(());
+            return;
         };
 
         // Without uploads, the local log must have the same limits as the whole log.
@@ -241,7 +247,7 @@ impl TopicBackup {
                 .insert(LOCAL_RETENTION_MS.into(), SAME_AS_RETENTION.into());
             self.configs
                 .insert(LOCAL_RETENTION_BYTES.into(), SAME_AS_RETENTION.into());
-            return Ok(());
+            return;
         }
 
         // A local limit can default to the limit of the whole log, so lifting that one may have lifted it too.
@@ -253,6 +259,5 @@ impl TopicBackup {
             let limit = before.local_retention_bytes.to_string();
             self.configs.insert(LOCAL_RETENTION_BYTES.into(), limit);
         }
-        Ok(())
     }
 }

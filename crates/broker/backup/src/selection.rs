@@ -93,22 +93,27 @@ impl Backup {
             topics.push(topic);
         }
 
-        let same_names = selected.iter().filter(|topic| topic.name == topic.old_name);
-        let ids_with_offsets: BTreeSet<Uuid> = same_names.map(|topic| topic.id).collect();
-        self.groups.retain(|_, group| {
-            group
-                .offsets
-                .retain(|offset| ids_with_offsets.contains(&offset.topic_id));
-            !group.offsets.is_empty()
-        });
-
         self.topics = topics;
+        self.retain_offsets_of(&selected);
         self.cluster_configs.clear();
         self.group_configs.clear();
         self.client_metrics.clear();
         self.users.clear();
         self.quotas.clear();
         Ok(selected)
+    }
+
+    /// Removes all group offsets other than those of the `selected` topics that keep their names.
+    fn retain_offsets_of(&mut self, selected: &[SelectedTopic]) {
+        let same_names = selected.iter().filter(|topic| topic.name == topic.old_name);
+        let ids_with_offsets: BTreeSet<Uuid> = same_names.map(|topic| topic.id).collect();
+
+        self.groups.retain(|_, group| {
+            group
+                .offsets
+                .retain(|offset| ids_with_offsets.contains(&offset.topic_id));
+            !group.offsets.is_empty()
+        });
     }
 }
 

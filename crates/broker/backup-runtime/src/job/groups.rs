@@ -100,23 +100,33 @@ impl BackupJob<'_> {
             && coordinators
                 .iter()
                 .all(|(leader, _)| *leader != NodeId::NONE);
-        let mut first_error = None;
         if is_complete {
             let existing: BTreeSet<&String> = listed.iter().map(|group| &group.id).collect();
             backup.groups.retain(|id, _| existing.contains(id));
-        } else {
-            first_error = Some(BackupError::Rejected(format!(
-                "a partition of {OFFSETS_TOPIC} was offline or changed leaders"
-            )));
         }
 
+        let read = self.read_listed_groups(&listed, backup).await;
+        if !is_complete {
+            let reason = format!("a partition of {OFFSETS_TOPIC} was offline or changed leaders");
+            return Err(BackupError::Rejected(reason));
+        }
+        read
+    }
+
+    /// Reads the offsets of the `listed` groups into `backup`. Continues after an error, and returns the first one.
+    async fn read_listed_groups(
+        &self,
+        listed: &[ListedGroup],
+        backup: &mut Backup,
+    ) -> Result<(), BackupError> {
         let deadline = Instant::now() + self.copy_timeout;
-        let reads = stream::iter(&listed).map(async |group| {
+        let reads = stream::iter(listed).map(async |group| {
             let kind = GroupKind::of(group);
             (group, self.read_group(&group.id, kind, deadline).await)
         });
         let mut reads = reads.buffer_unordered(MAX_CONCURRENT_GROUPS);
 
+        let mut first_error = None;
         while let Some((group, read)) = reads.next().await {
             match read {
                 Ok(offsets) => {
@@ -144,6 +154,7 @@ impl BackupJob<'_> {
             .collect()
     }
 
+    /// Reads the offsets of one group, unless `deadline` has passed.
     async fn read_group(
         &self,
         id: &str,

@@ -36,15 +36,7 @@ impl BackupJob<'_> {
             let image = (self.image)();
             let may_describe = started.elapsed() < DESCRIBE_TIMEOUT;
 
-            let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
-            for task in &mut tasks {
-                // A partition without a responding leader is given up early. Only uploads get the whole timeout.
-                let is_pending =
-                    task.backup.problem.is_some() && (may_describe || task.is_described());
-                if is_pending && let Some(leader) = task.leader(&image) {
-                    by_leader.entry(leader).or_default().push(&mut **task);
-                }
-            }
+            let mut by_leader = pending_by_leader(&mut tasks, &image, may_describe);
             if by_leader.is_empty() {
                 return;
             }
@@ -74,6 +66,7 @@ impl BackupJob<'_> {
         }
     }
 
+    /// Sends PrepareBackup for `tasks` to their leader, and updates each of them with its result or its error.
     async fn try_poll_leader(
         &self,
         leader: NodeId,
@@ -117,6 +110,26 @@ impl BackupJob<'_> {
     }
 }
 
+/// Groups the partitions that still have a problem by their leader. Omits those of deleted topics, and, unless
+/// `may_describe` is set, those that no leader has described yet.
+fn pending_by_leader<'t, 'a>(
+    tasks: &'t mut [&mut PartitionTask<'a>],
+    image: &MetadataImage,
+    may_describe: bool,
+) -> BTreeMap<NodeId, Vec<&'t mut PartitionTask<'a>>> {
+    let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
+
+    for task in tasks {
+        // A partition without a responding leader is given up early. Only uploads get the whole timeout.
+        let is_pending = task.backup.problem.is_some() && (may_describe || task.is_described());
+        if is_pending && let Some(leader) = task.leader(image) {
+            by_leader.entry(leader).or_default().push(&mut **task);
+        }
+    }
+
+    by_leader
+}
+
 impl PartitionTask<'_> {
     fn is_described(&self) -> bool {
         self.local_bytes.is_some()
@@ -157,12 +170,7 @@ impl PartitionTask<'_> {
             self.has_lost_records = true;
         }
 
-        // The first response fixes the target, or the backup of a busy partition would never finish.
-        let mut target = log.high_watermark;
-        if self.is_described() {
-            target = target.min(self.backup.high_watermark);
-        }
-        target = target.max(log.log_start_offset);
+        let target = self.target_offset(&log);
 
         let directories = log
             .directories
@@ -180,15 +188,28 @@ impl PartitionTask<'_> {
         self.backup.truncated_segments =
             log.truncated_segments.into_iter().map(SegmentId).collect();
 
-        let uploaded_end = log.uploaded_end_offset;
-        let awaits_upload = self.coverage == Coverage::Tiered && uploaded_end < target;
-        self.backup.problem = if awaits_upload {
-            Some(format!(
-                "records from offset {uploaded_end} were not uploaded in time; check for slow \
-                 uploads and open transactions"
-            ))
-        } else {
-            None
-        };
+        self.backup.problem = self.upload_problem(log.uploaded_end_offset);
+    }
+
+    /// Returns the offset up to which the backup must have the records of `log`.
+    fn target_offset(&self, log: &PreparedPartition<'_>) -> i64 {
+        // The first response fixes the target, or the backup of a busy partition would never finish.
+        let mut target = log.high_watermark;
+        if self.is_described() {
+            target = target.min(self.backup.high_watermark);
+        }
+
+        target.max(log.log_start_offset)
+    }
+
+    /// Returns the problem of a tiered partition whose uploads end before the backup's high watermark.
+    fn upload_problem(&self, uploaded_end: i64) -> Option<String> {
+        if self.coverage != Coverage::Tiered || uploaded_end >= self.backup.high_watermark {
+            return None;
+        }
+
+        Some(format!(
+            "records from offset {uploaded_end} were not uploaded in time; check for slow uploads and open transactions"
+        ))
     }
 }

@@ -25,17 +25,22 @@ impl BackupJob<'_> {
         ready.sort_by_key(|task| (task.backup.complete_at_ms, task.local_bytes));
 
         let deadline = Instant::now() + self.copy_timeout;
-        let copy =
-            async |task: &mut PartitionTask<'_>| match self.copy_log(name, task, deadline).await {
-                Ok(copy) => task.backup.copy = copy,
-                Err(error) => {
-                    task.backup.problem = Some(error.to_string());
-                    task.backup.drop_truncated_chunks();
-                }
-            };
         stream::iter(ready)
-            .for_each_concurrent(MAX_CONCURRENT_COPIES, copy)
+            .for_each_concurrent(MAX_CONCURRENT_COPIES, |task| {
+                self.update_copy(name, task, deadline)
+            })
             .await;
+    }
+
+    /// Brings a partition's copy up to date. After a failure, keeps what the log still has of the earlier copy.
+    async fn update_copy(&self, name: BackupName, task: &mut PartitionTask<'_>, deadline: Instant) {
+        match self.copy_log(name, task, deadline).await {
+            Ok(copy) => task.backup.copy = copy,
+            Err(error) => {
+                task.backup.problem = Some(error.to_string());
+                task.backup.drop_truncated_chunks();
+            }
+        }
     }
 
     /// Returns the partition's copy up to its high watermark. Continues the previous backup's copy if that is possible.
@@ -98,14 +103,8 @@ impl BackupJob<'_> {
         let mut total_bytes = 0;
         let mut catch_up_deadline = None;
         while position < end {
-            // A producer that is faster than the copy would otherwise keep it running forever.
             if position >= task.backup.high_watermark {
-                let now = Instant::now();
-                let deadline = *catch_up_deadline.get_or_insert(now + self.copy_timeout);
-                if now >= deadline {
-                    let reason = "the log grows faster than it can be copied";
-                    return Err(BackupError::Rejected(reason.to_owned()));
-                }
+                self.check_catch_up_time(&mut catch_up_deadline)?;
             }
 
             for records in self.next_records(&mut consumer, task, position).await? {
@@ -125,6 +124,19 @@ impl BackupJob<'_> {
             }
         }
         Ok(chunks)
+    }
+
+    /// Limits the time spent on records that were written during the copy. The first call sets `deadline`. A producer
+    /// that is faster than the copy would otherwise keep it running forever.
+    fn check_catch_up_time(&self, deadline: &mut Option<Instant>) -> Result<(), BackupError> {
+        let now = Instant::now();
+        let deadline = *deadline.get_or_insert(now + self.copy_timeout);
+        if now >= deadline {
+            let reason = "the log grows faster than it can be copied";
+            return Err(BackupError::Rejected(reason.to_owned()));
+        }
+
+        Ok(())
     }
 
     /// Waits for the batches from `position`, which the log has had.

@@ -161,6 +161,7 @@ impl BackupJob<'_> {
         Ok(Progress::Started(start..end_of(&task.backup.copy, start)))
     }
 
+    /// Appends the records that follow `offsets`, the range that the copy has so far.
     async fn extend_copy(
         &self,
         name: BackupName,

@@ -7,9 +7,9 @@
 //!
 //! Users, ACLs, quotas and cluster configs are never omitted. Only administrators can add them.
 
-use backup::{Backup, LastComplete, Omission};
+use backup::{Backup, Configs, GroupBackup, LastComplete, Omission, TopicBackup};
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// The number of leading bytes of a name that decide its share. It bounds the recursion.
@@ -68,23 +68,15 @@ pub(super) fn fit(backup: &mut Backup, max_bytes: usize, last_complete: LastComp
         return;
     }
 
-    let mut topics = std::mem::take(&mut backup.topics);
-    let mut groups = std::mem::take(&mut backup.groups);
-    let mut group_configs = std::mem::take(&mut backup.group_configs);
+    // What remains in `backup` is never omitted, so the optional parts share the rest of the space.
+    let mut parts = OptionalParts {
+        topics: std::mem::take(&mut backup.topics),
+        groups: std::mem::take(&mut backup.groups),
+        group_configs: std::mem::take(&mut backup.group_configs),
+    };
     let budget = max_bytes.saturating_sub(json_bytes(backup) + OMISSION_BYTES);
 
-    let mut entries = Vec::new();
-    for topic in &topics {
-        entries.push(Entry::new(Section::Topics, &topic.name, topic));
-    }
-    for (id, group) in &groups {
-        entries.push(Entry::new(Section::GroupOffsets, id, group));
-    }
-    for (id, configs) in &group_configs {
-        entries.push(Entry::new(Section::GroupConfigs, id, configs));
-    }
-    entries.sort();
-
+    let entries = parts.sorted_entries();
     let mut omitted = Vec::new();
     let used_bytes = share_out(&entries, 0, budget, &mut omitted);
     assert!(
@@ -94,18 +86,51 @@ pub(super) fn fit(backup: &mut Backup, max_bytes: usize, last_complete: LastComp
 
     backup.omission = describe_omission(&omitted, max_bytes, last_complete);
 
-    let omitted: BTreeSet<_> = omitted
+    let omitted_names = omitted
         .iter()
         .map(|entry| (entry.section, entry.name.to_owned()))
         .collect();
-    let is_kept = |section, name: &str| !omitted.contains(&(section, name.to_owned()));
-    topics.retain(|topic| is_kept(Section::Topics, &topic.name));
-    groups.retain(|id, _| is_kept(Section::GroupOffsets, id));
-    group_configs.retain(|id, _| is_kept(Section::GroupConfigs, id));
+    parts.remove(&omitted_names);
 
-    backup.topics = topics;
-    backup.groups = groups;
-    backup.group_configs = group_configs;
+    backup.topics = parts.topics;
+    backup.groups = parts.groups;
+    backup.group_configs = parts.group_configs;
+}
+
+/// The parts of a backup that can be omitted.
+struct OptionalParts {
+    topics: Vec<TopicBackup>,
+    groups: BTreeMap<String, GroupBackup>,
+    group_configs: BTreeMap<String, Configs>,
+}
+
+impl OptionalParts {
+    fn sorted_entries(&self) -> Vec<Entry<'_>> {
+        let mut entries = Vec::new();
+        for topic in &self.topics {
+            entries.push(Entry::new(Section::Topics, &topic.name, topic));
+        }
+        for (id, group) in &self.groups {
+            entries.push(Entry::new(Section::GroupOffsets, id, group));
+        }
+        for (id, configs) in &self.group_configs {
+            entries.push(Entry::new(Section::GroupConfigs, id, configs));
+        }
+
+        entries.sort();
+        entries
+    }
+
+    fn remove(&mut self, omitted: &BTreeSet<(Section, String)>) {
+        let is_kept = |section, name: &str| !omitted.contains(&(section, name.to_owned()));
+
+        self.topics
+            .retain(|topic| is_kept(Section::Topics, &topic.name));
+        self.groups
+            .retain(|id, _| is_kept(Section::GroupOffsets, id));
+        self.group_configs
+            .retain(|id, _| is_kept(Section::GroupConfigs, id));
+    }
 }
 
 /// Describes the `omitted` entries, with the largest as an example. Returns `None` if there are none.
@@ -146,6 +171,7 @@ fn share_out<'e, 'a>(
         return 0;
     }
 
+    // Beyond the longest prefix, every entry is a branch of its own, which ends the recursion.
     let is_same_branch = |a: &Entry<'_>, b: &Entry<'_>| {
         depth <= MAX_PREFIX_BYTES && a.branch(depth) == b.branch(depth)
     };

@@ -94,6 +94,7 @@ impl RestorePlan {
         let restored_names: BTreeSet<&str> = topics.iter().map(|topic| &*topic.name).collect();
 
         for topic in &other.topics {
+            // A topic that is already listed is attributed to the latest backup that has it.
             if let Some(tiered) = unrestored.get_mut(&topic.id) {
                 tiered.backup_id = Some(name.id);
                 continue;

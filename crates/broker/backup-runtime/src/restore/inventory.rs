@@ -60,6 +60,7 @@ impl RestorePlan {
         Ok(())
     }
 
+    /// Determines the records that can be restored for one partition, from the place where its topic is backed up.
     async fn recover_partition(
         &self,
         topic: &TopicBackup,
@@ -160,7 +161,8 @@ impl RestorePlan {
         Ok(partition.recover_chunks(partition.copy.chunks.len()))
     }
 
-    /// Recovers a partition from its remote segments.
+    /// Recovers a partition from its remote segments. If the log was truncated after the backup, the store has two
+    /// versions of it, and the one that has more of the backup's records is restored.
     async fn recover_tiered(
         &self,
         tp: &RemoteTopicPartition,
@@ -181,10 +183,10 @@ impl RestorePlan {
             return Ok(newest);
         };
 
-        // Restore the version of the log that has more of the backup's records.
         let history = partition.epoch_history();
         stored.retain(|segment| history.matches_segment(segment));
         let original = self.recover_latest(tp, partition, stored, damage).await?;
+
         // The newer version has the backup's records only below the truncation.
         let unchanged = RecoveredLog {
             start: newest.start,
@@ -193,17 +195,17 @@ impl RestorePlan {
         };
         let prefers_original =
             partition.missing_offsets(&original) < partition.missing_offsets(&unchanged);
-        let (log, version) = if prefers_original {
-            (original, "original")
-        } else {
-            (newest, "newer")
-        };
 
+        let version = if prefers_original {
+            "original"
+        } else {
+            "newer"
+        };
         damage.push(format!(
             "it was truncated to offset {truncated_at} after the backup; restoring the {version} \
              records"
         ));
-        Ok(log)
+        Ok(if prefers_original { original } else { newest })
     }
 
     /// Returns the complete segments in all directories of a partition.
@@ -238,29 +240,19 @@ impl RestorePlan {
         mut stored: Vec<RemoteSegment>,
         damage: &mut Vec<String>,
     ) -> Result<RecoveredLog, BackupError> {
-        let reader = RemoteSegmentReader::new(Arc::clone(&self.store.objects));
-
         loop {
             let candidates = partition.candidate_segments(stored.clone());
             let Some(latest) = candidates.latest_segment() else {
                 return Ok(partition.recover_nothing());
             };
 
-            let source = RemoteSegmentRef {
-                topic_partition: Arc::new(tp.clone()),
-                segment: Arc::new(latest.clone()),
-            };
-            let checkpoint = reader.read_index(&source, IndexKind::Epochs).await?;
-            let history = match LeaderEpochHistory::from_checkpoint(&checkpoint) {
-                Some(history) if history.matches_segment(latest) => history,
-                Some(_) | None => {
-                    damage.push(format!(
-                        "the leader epochs of the segment at offset {} are corrupt",
-                        latest.first_offset
-                    ));
-                    stored.retain(|segment| segment.id != latest.id);
-                    continue;
-                }
+            let Some(history) = self.read_epoch_history(tp, latest).await? else {
+                damage.push(format!(
+                    "the leader epochs of the segment at offset {} are corrupt",
+                    latest.first_offset
+                ));
+                stored.retain(|segment| segment.id != latest.id);
+                continue;
             };
 
             let log = partition.recover_segments(&candidates, &stored, &history);
@@ -271,6 +263,23 @@ impl RestorePlan {
             }
             return Ok(log);
         }
+    }
+
+    /// Reads the leader epochs that are stored with a segment. Returns `None` if they are corrupt or contradict it.
+    async fn read_epoch_history(
+        &self,
+        tp: &RemoteTopicPartition,
+        segment: &RemoteSegment,
+    ) -> Result<Option<LeaderEpochHistory>, BackupError> {
+        let reader = RemoteSegmentReader::new(Arc::clone(&self.store.objects));
+        let source = RemoteSegmentRef {
+            topic_partition: Arc::new(tp.clone()),
+            segment: Arc::new(segment.clone()),
+        };
+        let checkpoint = reader.read_index(&source, IndexKind::Epochs).await?;
+
+        let history = LeaderEpochHistory::from_checkpoint(&checkpoint);
+        Ok(history.filter(|history| history.matches_segment(segment)))
     }
 
     /// Returns the segments in a directory that have all three objects.

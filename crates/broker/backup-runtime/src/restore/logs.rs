@@ -172,6 +172,7 @@ impl PartitionRestore<'_> {
                 Err(error) => return Err(error),
             };
 
+            // A longer log counts as progress, and so does a higher high watermark for the same log end offset.
             let offsets = (self.progress.log_end_offset, self.progress.high_watermark);
             if offsets > offsets_before {
                 deadline = Instant::now() + STALL_TIMEOUT;

@@ -2,7 +2,7 @@
 
 use super::{ExpiredRecords, RestorePlan};
 use crate::error::BackupError;
-use backup::{Configs, Expiry, RETENTION_CONFIGS, TopicBackup};
+use backup::{Configs, Expiry, RETENTION_CONFIGS, RecoveredLog, TopicBackup};
 use client::ConfigResource;
 use config::TopicConfig;
 use std::collections::BTreeSet;
@@ -38,40 +38,60 @@ impl RestorePlan {
                 "the cluster has no running broker".to_owned(),
             ));
         };
+
+        let mut topics = std::mem::take(&mut self.backup.topics);
+        let result = topics
+            .iter_mut()
+            .try_for_each(|topic| self.keep_records_of(topic, broker));
+        self.backup.topics = topics;
+        result
+    }
+
+    /// Changes the configs of one topic so that `broker` keeps its records, unless the user wants expired ones deleted.
+    /// Warns about each change, and about records that are beyond the retention.
+    fn keep_records_of(
+        &mut self,
+        topic: &mut TopicBackup,
+        broker: &BrokerConfigs,
+    ) -> Result<(), BackupError> {
         let node_config = |name: &str| broker.value_with(&self.backup.cluster_configs, name);
 
-        for topic in &mut self.backup.topics {
-            for (name, value) in topic.override_conflicting_defaults(&node_config) {
-                self.warnings.push(format!(
+        for (name, value) in topic.override_conflicting_defaults(&node_config) {
+            self.warnings.push(format!(
                     "topic {}: setting {name}={value}, because this cluster's defaults conflict with its retention",
                     topic.name
                 ));
-            }
-
-            let config = TopicConfig::resolve(&node_config, &topic.configs)?;
-            let logs = self.logs.range((topic.id, 0)..=(topic.id, i32::MAX));
-            let Some(expiry) = Expiry::of(logs.map(|(_, log)| log), &config, self.options.time_ms)
-            else {
-                continue;
-            };
-
-            let outcome = match self.options.expired_records {
-                ExpiredRecords::Delete => "and are deleted after the restore".to_owned(),
-                ExpiredRecords::Keep => {
-                    let before = topic.configs.clone();
-                    topic.suspend_retention(expiry, &node_config)?;
-                    format!(
-                        "so that limit is lifted; to set it again and delete them, run `{}`",
-                        command_to_reset(topic, &before)
-                    )
-                }
-            };
-            self.warnings.push(format!(
-                "topic {}: {} restored offsets are beyond its retention, {outcome}",
-                topic.name, expiry.offsets
-            ));
         }
+
+        let config = TopicConfig::resolve(&node_config, &topic.configs)?;
+        let Some(expiry) = Expiry::of(self.logs_of(topic), &config, self.options.time_ms) else {
+            return Ok(());
+        };
+        let finding = format!(
+            "topic {}: {} restored offsets are beyond its retention",
+            topic.name, expiry.offsets
+        );
+
+        if self.options.expired_records == ExpiredRecords::Delete {
+            self.warnings
+                .push(format!("{finding}, and are deleted after the restore"));
+            return Ok(());
+        }
+
+        let before = topic.configs.clone();
+        topic.suspend_retention(expiry, &node_config)?;
+
+        let command = command_to_reset(topic, &before);
+        self.warnings.push(format!(
+            "{finding}, so that limit is lifted; to set it again and delete them, run `{command}`"
+        ));
         Ok(())
+    }
+
+    /// Returns the recovered logs of all partitions of `topic`.
+    fn logs_of(&self, topic: &TopicBackup) -> impl Iterator<Item = &RecoveredLog> {
+        let all_partitions = (topic.id, 0)..=(topic.id, i32::MAX);
+        self.logs.range(all_partitions).map(|(_, log)| log)
     }
 
     /// Keeps the old cluster's retention defaults in effect for the restored topics where `broker` has others.
@@ -87,19 +107,22 @@ impl RestorePlan {
             // A cluster-wide config would also change the other topics of a running cluster.
             let can_be_cluster_wide =
                 self.options.selection.is_none() && !broker.own.contains(name);
-            let scope = if can_be_cluster_wide {
+            if can_be_cluster_wide {
                 self.backup
                     .cluster_configs
                     .insert(name.clone(), old.clone());
-                "a cluster-wide config"
             } else {
                 let pinned_count = pin_default(&mut self.backup.topics, name, old);
                 if pinned_count == 0 {
                     continue;
                 }
+            }
+
+            let scope = if can_be_cluster_wide {
+                "a cluster-wide config"
+            } else {
                 "a config of the restored topics"
             };
-
             self.warnings.push(format!(
                 "the old cluster's {name}={old} becomes {scope}, because broker {} has another value",
                 broker.id
@@ -108,6 +131,7 @@ impl RestorePlan {
         Ok(())
     }
 
+    /// Reads the configs of every running broker of the new cluster.
     async fn describe_brokers(&self) -> Result<Vec<BrokerConfigs>, BackupError> {
         let cluster = self.admin.client().metadata();
         let mut brokers = Vec::new();

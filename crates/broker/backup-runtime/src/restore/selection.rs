@@ -69,6 +69,17 @@ impl RestorePlan {
             self.backup.groups.clear();
         }
 
+        self.warn_about_applications(applications);
+        self.check_selected_topics(&unknown)?;
+
+        match schemas {
+            Some(schemas) if !selection.ignores_schemas => self.check_schemas(&schemas).await,
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Warns about each of the `applications` whose group offsets are restored.
+    fn warn_about_applications(&mut self, applications: impl IntoIterator<Item = String>) {
         for group in applications {
             if self.backup.groups.contains_key(&group) {
                 self.warnings.push(format!(
@@ -77,7 +88,11 @@ impl RestorePlan {
                 ));
             }
         }
+    }
 
+    /// Checks that the names of the selected topics are free. Reports those that the backup lacks, and the `unknown`
+    /// topics that had the same name as a selected one.
+    fn check_selected_topics(&mut self, unknown: &[StoredTopic]) -> Result<(), BackupError> {
         for topic in &self.selected {
             self.target.check_name_is_free(&topic.name, self.name.id)?;
 
@@ -95,10 +110,7 @@ impl RestorePlan {
             self.unrestored.extend(namesakes.map(UnrestoredTopic::from));
         }
 
-        match schemas {
-            Some(schemas) if !selection.ignores_schemas => self.check_schemas(&schemas).await,
-            Some(_) | None => Ok(()),
-        }
+        Ok(())
     }
 
     /// Fails if another topic of the cluster uses a segment that is to be restored, and either of them may delete it.
@@ -125,14 +137,20 @@ impl RestorePlan {
             .conflicts
             .retain(|(topic_id, _), _| !continued.contains(topic_id));
 
-        let Some(((topic_id, _), name)) = users.conflicts.pop_first() else {
-            return Ok(());
-        };
+        match users.conflicts.pop_first() {
+            Some(((topic_id, _), name)) => Err(self.segment_conflict_error(topic_id, &name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the error for a topic of this cluster, existing or deleted, that uses a segment that is to be restored.
+    fn segment_conflict_error(&self, topic_id: Uuid, name: &str) -> BackupError {
         let exists = self
             .target
             .topics
             .values()
             .any(|topic| topic.id == topic_id);
+
         let reason = if exists {
             format!(
                 "topic {name} of this cluster uses the same remote segments, and one topic would delete those of the \
@@ -144,7 +162,7 @@ impl RestorePlan {
                  run `thalweg topic undelete {name}`"
             )
         };
-        Err(BackupError::Rejected(reason))
+        BackupError::Rejected(reason)
     }
 
     /// Applies all records of `__remote_log_metadata` to `users`.

@@ -69,6 +69,7 @@ impl RestorePlan {
         Ok(())
     }
 
+    /// Restores a group's configs, including the user as whom its dead-letter records are written.
     async fn restore_group_configs(
         &mut self,
         group: String,
@@ -116,6 +117,7 @@ impl RestorePlan {
         self.restore_acls().await
     }
 
+    /// Restores the SCRAM credentials of the backup's users.
     async fn restore_users(&mut self) -> Result<(), BackupError> {
         for users in self.backup.users.clone().chunks(MAX_ITEMS_PER_REQUEST) {
             let credentials = users.iter().map(|user| RestoredCredential {

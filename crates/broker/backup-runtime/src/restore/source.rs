@@ -20,18 +20,7 @@ pub(super) async fn select_backup(
     target: Option<InstanceId>,
     warnings: &mut Vec<String>,
 ) -> Result<(BackupName, Backup), BackupError> {
-    let is_own = options.source == BackupSource::Own;
-    if is_own && options.selection.is_none() {
-        let reason = "only selected topics can be restored from the cluster's own backups";
-        return Err(BackupError::Rejected(reason.to_owned()));
-    }
-
-    let mut names = store.list_backups(None).await?;
-    // Any source other than `Own` is another cluster, even if this one has backups under the same prefix.
-    names.retain(|name| {
-        let is_of_target = Some(name.instance) == target;
-        is_of_target == is_own
-    });
+    let mut names = candidate_backups(store, options, target).await?;
     if let Some(id) = id {
         names.retain(|name| name.id == id);
     }
@@ -45,23 +34,57 @@ pub(super) async fn select_backup(
     }
 
     names.retain(|older| older.instance == name.instance && *older < name);
-    for older in names.into_iter().rev() {
-        match store.read_backup(older).await {
-            Ok(backup) if has_all_topics(&backup, selection) => {
-                warnings.push(format!(
-                    "the latest backup, {}, lacks a selected topic; using an earlier one",
-                    name.id
-                ));
-                return Ok((older, backup));
-            }
+    let Some(earlier) = latest_with_all_topics(store, &names, selection, warnings).await? else {
+        return Ok((name, backup));
+    };
+
+    warnings.push(format!(
+        "the latest backup, {}, lacks a selected topic; using an earlier one",
+        name.id
+    ));
+    Ok(earlier)
+}
+
+/// Lists the backups that the source of the restore can have written. `target` is the cluster that is restored into.
+async fn candidate_backups(
+    store: &BackupStore,
+    options: &RestoreOptions,
+    target: Option<InstanceId>,
+) -> Result<Vec<BackupName>, BackupError> {
+    let is_own = options.source == BackupSource::Own;
+    if is_own && options.selection.is_none() {
+        let reason = "only selected topics can be restored from the cluster's own backups";
+        return Err(BackupError::Rejected(reason.to_owned()));
+    }
+
+    let mut names = store.list_backups(None).await?;
+    // Any source other than `Own` is another cluster, even if this one has backups under the same prefix.
+    names.retain(|name| {
+        let is_of_target = Some(name.instance) == target;
+        is_of_target == is_own
+    });
+    Ok(names)
+}
+
+/// Reads the last of `names` that has all selected topics. Skips unreadable backups with a warning.
+async fn latest_with_all_topics(
+    store: &BackupStore,
+    names: &[BackupName],
+    selection: &TopicSelection,
+    warnings: &mut Vec<String>,
+) -> Result<Option<(BackupName, Backup)>, BackupError> {
+    for &name in names.iter().rev() {
+        match store.read_backup(name).await {
+            Ok(backup) if has_all_topics(&backup, selection) => return Ok(Some((name, backup))),
             Ok(_) => {}
             Err(error) if error.is_unreadable_backup() => {
-                warnings.push(format!("skipped backup {}: {error}", older.id));
+                warnings.push(format!("skipped backup {}: {error}", name.id));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok((name, backup))
+
+    Ok(None)
 }
 
 fn has_all_topics(backup: &Backup, selection: &TopicSelection) -> bool {

@@ -45,13 +45,31 @@ pub(super) struct TargetTopics {
 }
 
 impl TargetTopics {
+    /// Describes the cluster's topics, and finds those that an interrupted restore has marked.
     pub(super) async fn describe(admin: &Admin) -> Result<TargetTopics, BackupError> {
         let cluster = admin.client().refresh_all().await?;
         let mut topics = cluster.topics.clone();
         topics.retain(|name, _| backup::is_backed_up(name));
 
         let names: Vec<&str> = topics.keys().map(String::as_str).collect();
+        let marked = TargetTopics::read_origins(admin, &names).await?;
+
+        let metadata_topic = cluster.topics.get(remote_log::METADATA_TOPIC);
+        Ok(TargetTopics {
+            instance: metadata_topic.map(|topic| InstanceId(topic.id)),
+            topics,
+            marked,
+            broker_count: cluster.brokers.len().try_into().unwrap_or(i16::MAX),
+        })
+    }
+
+    /// Returns the origin of each of the topics in `names` that is being restored from a backup.
+    async fn read_origins(
+        admin: &Admin,
+        names: &[&str],
+    ) -> Result<BTreeMap<String, RestoreOrigin>, BackupError> {
         let mut marked = BTreeMap::new();
+
         for names in names.chunks(MAX_TOPICS_PER_REQUEST) {
             let sources = admin
                 .describe_topic_config(names, RestoreSource::CONFIG_NAME)
@@ -66,13 +84,7 @@ impl TargetTopics {
             }
         }
 
-        let metadata_topic = cluster.topics.get(remote_log::METADATA_TOPIC);
-        Ok(TargetTopics {
-            instance: metadata_topic.map(|topic| InstanceId(topic.id)),
-            topics,
-            marked,
-            broker_count: cluster.brokers.len().try_into().unwrap_or(i16::MAX),
-        })
+        Ok(marked)
     }
 
     /// Returns the backup of an interrupted restore of the whole cluster, or else `requested`. Fails if the cluster has
@@ -274,18 +286,25 @@ impl RestorePlan {
             if self.options.selection.is_some() {
                 return Err(name_taken(name));
             }
-            match check_empty(&self.admin, name).await {
-                Ok(()) => self.admin.delete_topic(name).await?,
-                // The topic is so new that the broker does not know it yet.
-                Err(BackupError::Cluster(error))
-                    if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
-                Err(error) => return Err(error),
-            }
+            self.delete_empty_topic(name).await?;
         }
 
         Err(BackupError::Rejected(format!(
             "a client keeps creating topic {name}; stop all clients"
         )))
+    }
+
+    /// Deletes a topic that is in the way. Fails if it has records.
+    async fn delete_empty_topic(&self, name: &str) -> Result<(), BackupError> {
+        match check_empty(&self.admin, name).await {
+            Ok(()) => self.admin.delete_topic(name).await?,
+            // The topic is so new that the broker does not know it yet.
+            Err(BackupError::Cluster(error))
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+            Err(error) => return Err(error),
+        }
+
+        Ok(())
     }
 
     /// Creates a topic, without the configs that this cluster rejects. Returns `None` if the topic already exists.
@@ -372,6 +391,7 @@ impl RestorePlan {
         Ok(valid)
     }
 
+    /// Returns the definition with which a topic is created, marked as being restored.
     fn new_topic(&self, topic: &TopicBackup) -> NewTopic {
         let origin = match self.options.selection {
             Some(_) => RestoreOrigin::PartOfBackup(self.name.id),
