@@ -33,7 +33,7 @@ use partition::partition::WakeupSignal;
 use coordinator_core::{CurrentTime, Effects, PendingRequestId, StateMachine};
 use host::ShardRuntime;
 use log_dirs::WorkerPool;
-use metadata::{MetadataChanges, MetadataImage};
+use metadata::{MetadataChanges, MetadataImage, TopicImage};
 use parking_lot::{Mutex, RwLock};
 use partition::PartitionRegistry;
 use partition::partition::Partition;
@@ -235,23 +235,27 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             }
         }
 
-        if let Some(topic) = image.topics().by_name(M::TOPIC) {
-            for (index, registration) in changes.partitions_of(topic) {
-                // Check leadership on the partition instead of in the metadata image. After a restart, the image
-                // may still name this node as leader because of its previous registration.
-                match self.partitions.get(topic.id(), index) {
-                    Some(partition) if partition.is_leader() => {
-                        self.open_shard(index, registration.leader_epoch, partition, image);
-                    }
-                    Some(_) | None => self.close_shard(index),
-                }
-            }
-        } else {
-            self.close_all_shards();
+        match image.topics().by_name(M::TOPIC) {
+            Some(topic) => self.update_shards(image, topic, changes),
+            None => self.close_all_shards(),
         }
 
         if is_relevant {
             self.action_queue.waker().wake_now();
+        }
+    }
+
+    /// Opens or closes the shard of each changed partition of `topic`, according to whether this node leads it.
+    fn update_shards(&self, image: &MetadataImage, topic: &TopicImage, changes: &MetadataChanges) {
+        for (index, registration) in changes.partitions_of(topic) {
+            // Check leadership on the partition instead of in the metadata image. After a restart, the image
+            // may still name this node as leader because of its previous registration.
+            match self.partitions.get(topic.id(), index) {
+                Some(partition) if partition.is_leader() => {
+                    self.open_shard(index, registration.leader_epoch, partition, image);
+                }
+                Some(_) | None => self.close_shard(index),
+            }
         }
     }
 

@@ -135,6 +135,7 @@ impl CommitBatchingPolicy {
         waited: usize,
         left: usize,
     ) -> MonotonicTime {
+        // The pipeline is deep if the commit completed several times as many requests as it left waiting.
         let is_deep_pipeline = waited >= left + DEEP_PIPELINE_RATIO * (left + 1);
         if is_deep_pipeline {
             self.pipeline_depth = Some(waited);
@@ -170,17 +171,21 @@ impl CommitBatchingPolicy {
         self.round_start = now;
 
         if has_expired {
-            self.backoff_rounds_left = self.next_backoff_rounds;
-            // The batching delay expired, so batching is paused. Make the next pause longer only if the delay held back
-            // a request. If no request arrived, the delay cost nothing.
-            let multiplier = if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER };
-            self.next_backoff_rounds =
-                MAX_BACKOFF_ROUNDS.min(self.next_backoff_rounds * multiplier);
+            self.pause_batching(waiting);
         } else {
             self.next_backoff_rounds = (self.next_backoff_rounds / 2).max(1);
         }
 
         true
+    }
+
+    /// Pauses batching after a delay has expired while `waiting` requests were held back.
+    fn pause_batching(&mut self, waiting: usize) {
+        self.backoff_rounds_left = self.next_backoff_rounds;
+
+        // Make the next pause longer only if the delay held back a request. If none arrived, the delay cost nothing.
+        let multiplier = if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER };
+        self.next_backoff_rounds = MAX_BACKOFF_ROUNDS.min(self.next_backoff_rounds * multiplier);
     }
 
     /// Returns whether records are being delayed.

@@ -872,8 +872,9 @@ impl Replica {
             return false;
         }
 
+        let has_fetched = progress.broker_epoch.0 >= 0;
         let has_fetched_recently =
-            progress.broker_epoch.0 >= 0 && progress.last_fetch_time.plus_millis(lag_max_ms) > now;
+            has_fetched && progress.last_fetch_time.plus_millis(lag_max_ms) > now;
         let is_caught_up = self.has_caught_up(peers, progress)
             || self.disabled_checks.skip_catch_up_before_join.is_active();
         has_fetched_recently && is_caught_up && serves(progress.identity())
@@ -1004,6 +1005,7 @@ impl Replica {
             return end;
         };
 
+        // A member that has no recorded progress has acknowledged nothing.
         for &node in peers.maximal_isr(self.disabled_checks) {
             if node != self.node {
                 let follower_end = peers

@@ -143,6 +143,7 @@ pub fn group_settings(config: &NodeConfig) -> Settings {
     }
 }
 
+/// Reads the settings of consumer groups (KIP-848).
 fn consumer_settings(config: &NodeConfig) -> ConsumerSettings {
     let assignors = config
         .text(keys::GROUP_CONSUMER_ASSIGNORS)
@@ -180,6 +181,7 @@ fn consumer_settings(config: &NodeConfig) -> ConsumerSettings {
     }
 }
 
+/// Reads the settings of streams groups (KIP-1071).
 fn streams_settings(config: &NodeConfig) -> StreamsSettings {
     let rack_tags = config
         .text(keys::GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS)
@@ -213,6 +215,7 @@ fn streams_settings(config: &NodeConfig) -> StreamsSettings {
     }
 }
 
+/// Reads the settings of share groups (KIP-932).
 fn share_group_settings(config: &NodeConfig) -> ShareSettings {
     ShareSettings {
         session_timeout: bounded(

@@ -488,16 +488,9 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         let ShardState::Open(shard) = &mut inner.state else {
             return Vec::new();
         };
-        let metrics = M::coordinator_metrics(&self.metrics);
 
         while let Some(batch) = shard.take_batch() {
-            let started = self.clock.monotonic();
-            let appended = self
-                .partition
-                .append_internal(&encode_batch::<M>(&batch, now), now.wall);
-            let ended = self.clock.monotonic();
-            metrics.append_seconds.observe(ended.since(started));
-
+            let (appended, ended) = self.append_batch(&batch, now);
             let log_end = match appended {
                 Ok(log_end) => log_end,
                 Err(error) => return self.on_append_failure(inner, now, &error),
@@ -525,6 +518,23 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             }
         }
         replies
+    }
+
+    /// Appends a batch and records how long that took. Returns the new log end offset, and the time when it finished.
+    fn append_batch(
+        &self,
+        batch: &StagedBatch<M::Record>,
+        now: CurrentTime,
+    ) -> (Result<Offset, ApiError>, MonotonicTime) {
+        let started = self.clock.monotonic();
+        let appended = self
+            .partition
+            .append_internal(&encode_batch::<M>(batch, now), now.wall);
+        let ended = self.clock.monotonic();
+
+        let metrics = M::coordinator_metrics(&self.metrics);
+        metrics.append_seconds.observe(ended.since(started));
+        (appended, ended)
     }
 
     /// Returns the offset up to which this shard's records are known to be committed.

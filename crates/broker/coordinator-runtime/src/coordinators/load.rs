@@ -57,30 +57,41 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
             break;
         }
 
-        let read_offset = offset;
-        // The last batch of a read may be partial; the next iteration reads it in full.
-        for batch in Batches::new(&bytes).map_while(Result::ok) {
-            if let Err(error) = batch.verify_crc() {
-                let reason = format!("at offset {offset}: {error}");
-                return Err(ReplayError::CorruptBatch { offset, reason });
-            }
-
-            if batch.header.last_offset() >= offset {
-                replay_batch(&batch, &mut scratch, shard).map_err(|error| {
-                    ReplayError::Permanent(format!("at offset {offset}: {error}").into())
-                })?;
-            }
-            offset = batch.header.next_offset();
-        }
-
+        let next_offset = replay_batches(&bytes, offset, &mut scratch, shard)?;
         // The log has more bytes but they do not parse. Reading them again would loop forever.
-        if offset == read_offset {
+        if next_offset == offset {
             let reason = format!("no complete batch at offset {offset}");
             return Err(ReplayError::CorruptBatch { offset, reason });
         }
+        offset = next_offset;
     }
 
     Ok(log_end)
+}
+
+/// Replays the complete batches in `bytes`, which were read at `offset`. Returns the offset that follows them.
+fn replay_batches<M: CoordinatorStateMachine>(
+    bytes: &[u8],
+    mut offset: Offset,
+    scratch: &mut CompressionScratch,
+    shard: &mut Shard<M>,
+) -> Result<Offset, ReplayError> {
+    // The last batch of a read may be partial; the next read has it in full.
+    for batch in Batches::new(bytes).map_while(Result::ok) {
+        if let Err(error) = batch.verify_crc() {
+            let reason = format!("at offset {offset}: {error}");
+            return Err(ReplayError::CorruptBatch { offset, reason });
+        }
+
+        if batch.header.last_offset() >= offset {
+            replay_batch(&batch, scratch, shard).map_err(|error| {
+                ReplayError::Permanent(format!("at offset {offset}: {error}").into())
+            })?;
+        }
+        offset = batch.header.next_offset();
+    }
+
+    Ok(offset)
 }
 
 /// Replays the records of a batch, and stops at the first one that cannot be decoded.

@@ -444,6 +444,7 @@ fn write_local(
     }
 }
 
+/// Builds one transaction's entry of a WriteTxnMarkers request.
 fn build_writable_marker(
     end: TransactionEnd,
     version: i16,

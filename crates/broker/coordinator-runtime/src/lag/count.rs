@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use types::{NodeId, Uuid};
+use types::{ErrorCode, NodeId, Uuid};
 
 /// The timeout for a lag query to another node. It is well below Prometheus' default scrape timeout of 10 seconds.
 const LAG_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -247,18 +247,27 @@ async fn query_leaders(
         }
 
         for (leader, queries, response) in responses {
-            match response.await {
-                Ok(Ok(body)) => apply_response(&body, queries),
-                Ok(Err(error)) => {
-                    tracing::warn!(%leader, %error, "group lag is unknown: no response from the partition leader");
-                }
-                Err(_) => {
-                    tracing::debug!(%leader, "group lag is unknown: the node is shutting down")
-                }
-            }
+            await_response(leader, queries, response).await;
         }
 
         pending = deferred;
+    }
+}
+
+/// Waits for a leader's response and applies it to `queries`. Their lag stays unknown if there is none.
+async fn await_response(
+    leader: NodeId,
+    queries: LagQueriesByPartition<'_>,
+    response: PendingPeerResponse,
+) {
+    match response.await {
+        Ok(Ok(body)) => apply_response(&body, queries),
+        Ok(Err(error)) => {
+            tracing::warn!(%leader, %error, "group lag is unknown: no response from the partition leader");
+        }
+        Err(_) => {
+            tracing::debug!(%leader, "group lag is unknown: the node is shutting down")
+        }
     }
 }
 
@@ -354,23 +363,30 @@ fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
 
     for topic in response.topics {
         let name: Arc<str> = (*topic.name).into();
-        for partition in topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.error_code == 0)
-        {
-            let key = (Arc::clone(&name), partition.partition_index);
-            let Some(entries_by_offset) = queries.remove(&key) else {
+        for partition in &topic.partitions {
+            if partition.error_code != ErrorCode::None.code() {
                 continue;
-            };
-
-            let lag = parse_lag_response(partition);
-            // The leader responds in the order of the query, which listed the keys of this map.
-            for (position, entries) in entries_by_offset.into_values().enumerate() {
-                for entry in entries {
-                    entry.apply_response(&lag, position);
-                }
             }
+
+            let key = (Arc::clone(&name), partition.partition_index);
+            if let Some(entries_by_offset) = queries.remove(&key) {
+                apply_partition_response(partition, entries_by_offset);
+            }
+        }
+    }
+}
+
+/// Updates the entries of one partition, which are keyed by the offset that was queried for them.
+fn apply_partition_response(
+    partition: &ListOffsetsPartitionResponse,
+    entries_by_offset: BTreeMap<i64, Vec<&mut GroupPartitionLag>>,
+) {
+    let lag = parse_lag_response(partition);
+
+    // The leader responds in the order of the query, which listed the keys of this map.
+    for (position, entries) in entries_by_offset.into_values().enumerate() {
+        for entry in entries {
+            entry.apply_response(&lag, position);
         }
     }
 }

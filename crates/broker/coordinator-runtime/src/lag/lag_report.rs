@@ -95,7 +95,8 @@ pub async fn encode_current_lag(
     Some(report.to_string().into_bytes())
 }
 
-/// Builds the JSON report of [`encode_current_lag`].
+/// Builds the JSON report of [`encode_current_lag`]: the group's current lag and its history, in the topics that the
+/// caller may describe. Returns `None` if this node does not know the group.
 async fn build_lag_report(
     coordinators: &Arc<Coordinators>,
     may_describe: DescribeFilter<'_>,
@@ -109,7 +110,8 @@ async fn build_lag_report(
 
     let id: Arc<str> = group.into();
     let mut lags: Vec<count::GroupPartitionLag> = count::consumed_partitions(&id, &view).collect();
-    count::compute_lag(coordinators, &mut lags, true).await;
+    let needs_exact_timestamp = true;
+    count::compute_lag(coordinators, &mut lags, needs_exact_timestamp).await;
     let partitions: Vec<_> = lags.iter().map(|lag| report_entry(lag, &owners)).collect();
 
     let now = coordinators.context.clock.wall_time();

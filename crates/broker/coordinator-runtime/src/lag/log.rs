@@ -148,6 +148,7 @@ fn next_batch_len(records: &[LagHistoryRecord]) -> usize {
     records.len()
 }
 
+/// Encodes history records as one compressed batch.
 fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Vec<u8> {
     let compression = Compression {
         codec: Codec::Zstd,

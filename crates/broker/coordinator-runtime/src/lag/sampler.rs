@@ -163,7 +163,8 @@ async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
         .iter()
         .flat_map(|group| count::consumed_partitions(&group.id, &group.lag_view))
         .collect();
-    count::compute_lag(coordinators, &mut entries, false).await;
+    let needs_exact_timestamp = false;
+    count::compute_lag(coordinators, &mut entries, needs_exact_timestamp).await;
 
     let mut lag_by_group: BTreeMap<Arc<str>, LagByTopic> = BTreeMap::new();
     for entry in entries {
@@ -433,21 +434,34 @@ async fn write_buffered_records(coordinators: &Coordinators) {
     }
 
     for (shard, records) in by_shard {
-        let written = log::write(coordinators, shard, &records).await;
-
-        // Only this task adds records, so the shard has no others than those in `records`.
-        let buffered = &mut histories.lock().buffered_records;
-        let Err(reason) = written else {
-            buffered.retain(|(index, _)| *index != shard);
-            continue;
-        };
-        tracing::debug!(shard, %reason, "failed to write group lag history");
-
-        let excess = buffered.len().saturating_sub(MAX_BUFFERED_RECORDS);
-        if excess > 0 {
-            buffered.drain(..excess);
-            tracing::warn!(shard, %reason, records = excess, "failed to write group lag history; dropped the oldest samples");
+        match log::write(coordinators, shard, &records).await {
+            Ok(()) => {
+                // Only this task adds records, so the shard has no others than those in `records`.
+                histories
+                    .lock()
+                    .buffered_records
+                    .retain(|(index, _)| *index != shard);
+            }
+            Err(reason) => on_write_failure(&mut histories.lock().buffered_records, shard, &reason),
         }
+    }
+}
+
+/// Logs a failed write, and drops the oldest of the `buffered` records if there are too many to keep for a retry.
+fn on_write_failure(
+    buffered: &mut VecDeque<(i32, LagHistoryRecord)>,
+    shard: i32,
+    reason: &InternalTopicError,
+) {
+    tracing::debug!(shard, %reason, "failed to write group lag history");
+
+    let excess = buffered.len().saturating_sub(MAX_BUFFERED_RECORDS);
+    if excess > 0 {
+        buffered.drain(..excess);
+        tracing::warn!(
+            shard, %reason, records = excess,
+            "failed to write group lag history; dropped the oldest samples"
+        );
     }
 }
 

@@ -88,6 +88,20 @@ struct PayloadCollector {
 }
 
 impl PayloadCollector {
+    /// Copies from the complete batches in `bytes`, which were read at `offset`, until the end of the range. Returns
+    /// the offset that follows the last of these batches.
+    fn add_batches(&mut self, mut bytes: &[u8], mut offset: i64) -> i64 {
+        while offset <= *self.offsets.end()
+            && let Ok((batch, rest)) = BatchView::parse(bytes)
+        {
+            self.add_batch(&batch);
+            offset = batch.header.next_offset().0;
+            bytes = rest;
+        }
+
+        offset
+    }
+
     /// Copies the records of `batch` that are in the range and still fit. Skips records that cannot be decoded.
     fn add_batch(&mut self, batch: &BatchView<'_>) {
         if batch.header.is_control() {
@@ -219,7 +233,8 @@ pub(super) fn topic_rejection_reason(
 }
 
 impl PendingDeadLetter {
-    /// Makes one attempt to write the records, or checks whether the previous attempt has been committed.
+    /// Makes one attempt to write the records, or checks whether the previous attempt has been committed. Drops them if
+    /// the group has no usable dead-letter topic.
     fn write(mut self, coordinators: &Arc<Coordinators>) {
         if let Some((partition, awaited)) = self.pending_append.take() {
             return self.await_commit(coordinators, partition, awaited);
@@ -484,23 +499,15 @@ impl PendingDeadLetter {
 
         let mut offset = self.range.first_offset;
         while offset <= last_offset {
-            let read_offset = offset;
-            let Some(bytes) = self.read_source_batches(read_offset) else {
+            let Some(bytes) = self.read_source_batches(offset) else {
                 break;
             };
 
-            let mut unparsed = &*bytes;
-            while offset <= last_offset
-                && let Ok((batch, rest)) = BatchView::parse(unparsed)
-            {
-                collector.add_batch(&batch);
-                offset = batch.header.next_offset().0;
-                unparsed = rest;
-            }
-
-            if offset == read_offset {
+            let next_offset = collector.add_batches(&bytes, offset);
+            if next_offset == offset {
                 break;
             }
+            offset = next_offset;
         }
 
         collector.payloads

@@ -245,6 +245,7 @@ fn check_error_code(code: i16, message: Option<&str>) -> Result<(), ApiError> {
     }
 }
 
+/// Builds an InitializeShareGroupState request for one share partition.
 fn initialize_request<'a>(
     key: &'a SharePartitionKey,
     initial: &InitialState,
@@ -274,6 +275,7 @@ fn initialize_request<'a>(
     }
 }
 
+/// Builds a WriteShareGroupState request for one share partition.
 fn write_request<'a>(
     key: &'a SharePartitionKey,
     update: &StateUpdate,
@@ -308,6 +310,7 @@ fn write_request<'a>(
     }
 }
 
+/// Builds a ReadShareGroupState request for one share partition, with the leader's epoch history.
 fn read_request<'a>(
     key: &'a SharePartitionKey,
     leader_epoch: i32,
