@@ -2,6 +2,7 @@
 //! request and the node components that it needs, and returns a reply.
 
 pub(crate) mod cluster;
+mod component;
 pub(crate) mod configs;
 mod dispatch;
 pub(crate) mod envelope;

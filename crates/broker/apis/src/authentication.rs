@@ -470,19 +470,11 @@ fn listener_auth_config(
     let mapping_rules = MappingRules::parse(&rules)
         .map_err(|reason| format!("ssl.principal.mapping.rules: {reason}"))?;
 
-    let mut mechanisms = BTreeMap::new();
-    if protocol.has_sasl() {
-        let enabled = value("sasl.enabled.mechanisms").unwrap_or_default();
-        for mechanism_name in config::list_items(&enabled) {
-            let mechanism = Mechanism::parse(mechanism_name)
-                .map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
-            mechanisms.insert(mechanism, load_mechanism_config(config, name, mechanism)?);
-        }
-
-        if mechanisms.is_empty() {
-            return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
-        }
-    }
+    let mechanisms = if protocol.has_sasl() {
+        load_enabled_mechanisms(config, name)?
+    } else {
+        BTreeMap::new()
+    };
 
     Ok(ListenerAuthConfig {
         tls,
@@ -510,6 +502,31 @@ fn shares_files_with_peers(config: &NodeConfig, listener: &Listener) -> bool {
     listener.is_controller
         || is_shared_with(&controller_listener)
         || is_shared_with(config.inter_broker_listener())
+}
+
+/// Loads the settings of each mechanism that a SASL listener enables. Fails if it enables none.
+fn load_enabled_mechanisms(
+    config: &NodeConfig,
+    listener: &str,
+) -> Result<BTreeMap<Mechanism, SaslMechanismConfig>, ConfigError> {
+    let enabled = config
+        .listener_value(listener, "sasl.enabled.mechanisms")
+        .unwrap_or_default();
+
+    let mut mechanisms = BTreeMap::new();
+    for mechanism_name in config::list_items(enabled) {
+        let mechanism = Mechanism::parse(mechanism_name)
+            .map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
+        mechanisms.insert(
+            mechanism,
+            load_mechanism_config(config, listener, mechanism)?,
+        );
+    }
+
+    if mechanisms.is_empty() {
+        return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
+    }
+    Ok(mechanisms)
 }
 
 /// Loads a listener's settings for one SASL mechanism.

@@ -4,6 +4,7 @@
 //! connection, as in Kafka.
 
 use crate::api::cluster::api_versions::unsupported_version_reply;
+use crate::api::component::Component;
 use crate::api::error_responses;
 use crate::authentication::sasl;
 use crate::request::caller::Caller;
@@ -12,7 +13,8 @@ use crate::request::session::Session;
 use crate::request::trace::RequestTrace;
 use crate::{Broker, api};
 use authorizer::{Operation, Resource};
-use network::{ConnectionContext, Reply};
+use controller::ControllerRequest;
+use network::{ClientSoftware, ConnectionContext, Reply};
 use protocol::ApiKey;
 use protocol::frame::{self, HeaderError};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -22,17 +24,103 @@ use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsReq
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::wire::{Decode, Reader, Request, Response};
+use std::convert::identity;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use types::{ApiError, MonotonicTime};
 
-/// A function that decodes and handles the request body for one API.
-/// The connection argument is absent if another broker forwarded the request. If the request is rejected before it is
-/// handled, the function returns the error reply in `Err`.
-type Handler =
-    fn(&Arc<Broker>, &Caller, OptionalConnection<'_>, &mut Reader<'_>) -> Result<Reply, Reply>;
+/// A function that decodes and handles the request body for one API. If the request is rejected before it is handled,
+/// the function returns the error reply in `Err`.
+type Handler = fn(Call<'_, '_>) -> Result<Reply, Reply>;
+/// The connection of a request. It is absent if another broker forwarded the request.
 type OptionalConnection<'a> = Option<&'a mut ConnectionContext<Session>>;
+
+/// A request whose body has not been decoded yet.
+struct Call<'a, 'b> {
+    broker: &'a Arc<Broker>,
+    caller: &'a Caller,
+    connection: OptionalConnection<'a>,
+    body: &'a mut Reader<'b>,
+}
+
+/// Each method decodes the request type that `handle` takes, and calls it with the part of the broker that it takes.
+impl<'b> Call<'_, 'b> {
+    /// Calls a handler that takes its request by value.
+    fn pass_to<C: Component, T>(
+        self,
+        handle: impl FnOnce(&C, &Caller, T) -> Reply,
+    ) -> Result<Reply, Reply>
+    where
+        T: Request + Decode<'b>,
+        T::Response<'static>: Response,
+    {
+        let request = decode(self.caller, self.body)?;
+        Ok(handle(C::of(self.broker), self.caller, request))
+    }
+
+    /// Calls a handler that borrows its request.
+    fn lend_to<C: Component, T>(
+        self,
+        handle: impl FnOnce(&C, &Caller, &T) -> Reply,
+    ) -> Result<Reply, Reply>
+    where
+        T: Request + Decode<'b>,
+        T::Response<'static>: Response,
+    {
+        let request = decode(self.caller, self.body)?;
+        Ok(handle(C::of(self.broker), self.caller, &request))
+    }
+
+    /// Calls a handler that also needs the client's connection. Rejects a forwarded request.
+    fn lend_with_connection_to<C: Component, T>(
+        self,
+        handle: impl FnOnce(&C, &Caller, &mut ConnectionContext<Session>, &T) -> Reply,
+    ) -> Result<Reply, Reply>
+    where
+        T: Request + Decode<'b>,
+        T::Response<'static>: Response,
+    {
+        let connection = require_connection(self.connection)?;
+        let request = decode(self.caller, self.body)?;
+        Ok(handle(
+            C::of(self.broker),
+            self.caller,
+            connection,
+            &request,
+        ))
+    }
+
+    /// Calls a handler that also needs to know the client's software. Rejects a forwarded request.
+    fn lend_with_software_to<T>(
+        self,
+        handle: impl FnOnce(&Broker, &Caller, &ClientSoftware, &T) -> Reply,
+    ) -> Result<Reply, Reply>
+    where
+        T: Request + Decode<'b>,
+        T::Response<'static>: Response,
+    {
+        let software = &require_connection(self.connection)?.client;
+        let request = decode(self.caller, self.body)?;
+        Ok(handle(self.broker, self.caller, software, &request))
+    }
+
+    /// Submits the request to this node's controller, which needs it without borrowed data.
+    fn pass_to_controller<T, R>(self, into_owned: impl FnOnce(T) -> R) -> Result<Reply, Reply>
+    where
+        T: Request + Decode<'b>,
+        T::Response<'static>: Response,
+        R: ControllerRequest + 'static,
+        R::Response<'static>: Response,
+    {
+        let request = into_owned(decode(self.caller, self.body)?);
+        Ok(api::nodes::handle_on_controller(
+            &self.broker.context,
+            self.caller,
+            request,
+        ))
+    }
+}
 
 /// Returns the Kafka APIs served on client listeners, with their versions, ordered by key.
 #[must_use]
@@ -118,7 +206,13 @@ pub(crate) fn handle_request(
         .caller_for_request(header.client_id.as_deref(), reply_to)
         .with_next_request_pending(cx.has_next_frame)
         .with_trace(trace);
-    handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|rejection| rejection)
+    let call = Call {
+        broker,
+        caller: &caller,
+        connection: Some(cx),
+        body: &mut reader,
+    };
+    handler(call).unwrap_or_else(|rejection| rejection)
 }
 
 /// Returns the handler for a request, or the reply that rejects it if this listener cannot serve it now.
@@ -190,7 +284,13 @@ pub(crate) fn handle_forwarded(
         return Reply::Close(format!("{} is not supported", key.name()));
     };
 
-    handler(broker, caller, None, body).unwrap_or_else(|rejection| rejection)
+    let call = Call {
+        broker,
+        caller,
+        connection: None,
+        body,
+    };
+    handler(call).unwrap_or_else(|rejection| rejection)
 }
 
 /// Decodes a request and checks the cluster-level ACL that its API requires, if any.
@@ -302,17 +402,275 @@ fn require_connection<'a>(
     })
 }
 
+/// Returns the handler for an API. These tables are the only list of served APIs.
+fn handler_for(key: ApiKey) -> Option<Handler> {
+    record_api_handler(key)
+        .or_else(|| group_api_handler(key))
+        .or_else(|| share_group_api_handler(key))
+        .or_else(|| transaction_api_handler(key))
+        .or_else(|| topic_api_handler(key))
+        .or_else(|| quorum_api_handler(key))
+        .or_else(|| controller_api_handler(key))
+        .or_else(|| config_api_handler(key))
+        .or_else(|| security_api_handler(key))
+        .or_else(|| cluster_api_handler(key))
+        .or_else(|| backup_and_mirror_api_handler(key))
+}
+
+/// Returns the handler for an API that reads, writes or deletes records.
+fn record_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::records::{
+        delete_records, describe_producers, list_offsets, offset_for_leader_epoch, produce,
+    };
+
+    let handler: Handler = match key {
+        ApiKey::Produce => |call| call.lend_to(produce::handle),
+        ApiKey::Fetch => handle_fetch,
+        ApiKey::ListOffsets => |call| call.pass_to(list_offsets::handle),
+        ApiKey::DeleteRecords => |call| call.pass_to(delete_records::handle),
+        ApiKey::OffsetForLeaderEpoch => |call| call.lend_to(offset_for_leader_epoch::handle),
+        ApiKey::DescribeProducers => |call| call.lend_to(describe_producers::handle),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for an API that describes or changes topics.
+fn topic_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::topics::{
+        create_partitions, create_topics, delete_topics, describe_topic_partitions, reassignments,
+    };
+
+    let handler: Handler = match key {
+        ApiKey::Metadata => handle_metadata,
+        ApiKey::CreateTopics => |call| call.pass_to(create_topics::handle),
+        ApiKey::DeleteTopics => |call| call.pass_to(delete_topics::handle),
+        ApiKey::CreatePartitions => |call| call.pass_to(create_partitions::handle),
+        ApiKey::DescribeTopicPartitions => |call| call.pass_to(describe_topic_partitions::handle),
+        ApiKey::ElectLeaders => handle_elect_leaders,
+        ApiKey::AlterPartitionReassignments => handle_alter_reassignments,
+        ApiKey::ListPartitionReassignments => |call| call.pass_to(reassignments::list),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for a config or quota API.
+fn config_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::cluster::client_quotas;
+    use api::configs::{alter_configs, describe_configs, list_config_resources};
+
+    let handler: Handler = match key {
+        ApiKey::DescribeClientQuotas => handle_describe_quotas,
+        ApiKey::AlterClientQuotas => |call| call.pass_to(client_quotas::alter),
+        ApiKey::DescribeConfigs => |call| call.lend_to(describe_configs::handle),
+        ApiKey::AlterConfigs => |call| call.pass_to(alter_configs::handle_legacy),
+        ApiKey::IncrementalAlterConfigs => |call| call.pass_to(alter_configs::handle_incremental),
+        ApiKey::ListConfigResources => |call| call.lend_to(list_config_resources::handle),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for an authentication or authorization API.
+fn security_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::cluster::{acls, scram, tokens};
+
+    let handler: Handler = match key {
+        ApiKey::DescribeAcls => |call| call.lend_to(acls::describe),
+        ApiKey::CreateAcls => |call| call.pass_to(acls::create),
+        ApiKey::DeleteAcls => |call| call.pass_to(acls::delete),
+        ApiKey::SaslHandshake => |call| call.lend_with_connection_to(sasl::handle_handshake),
+        ApiKey::SaslAuthenticate => |call| call.lend_with_connection_to(sasl::handle_authenticate),
+        ApiKey::DescribeUserScramCredentials => handle_describe_scram,
+        ApiKey::AlterUserScramCredentials => |call| call.pass_to(scram::alter),
+        ApiKey::CreateDelegationToken => |call| call.pass_to(tokens::create),
+        ApiKey::RenewDelegationToken => |call| call.pass_to(tokens::renew),
+        ApiKey::ExpireDelegationToken => |call| call.pass_to(tokens::expire),
+        ApiKey::DescribeDelegationToken => |call| call.lend_to(tokens::describe),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for an API that concerns a broker or the whole cluster.
+fn cluster_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::cluster::{
+        alter_log_dirs, api_versions, client_metrics, describe_cluster, describe_log_dirs,
+        unregister, update_features,
+    };
+
+    let handler: Handler = match key {
+        ApiKey::ApiVersions => |call| call.lend_with_connection_to(api_versions::handle),
+        ApiKey::DescribeLogDirs => |call| call.lend_to(describe_log_dirs::handle),
+        ApiKey::AlterReplicaLogDirs => |call| call.lend_to(alter_log_dirs::handle),
+        ApiKey::UpdateFeatures => |call| call.pass_to(update_features::handle),
+        ApiKey::DescribeCluster => |call| call.lend_to(describe_cluster::handle),
+        ApiKey::GetTelemetrySubscriptions => {
+            |call| call.lend_with_software_to(client_metrics::handle_get_subscriptions)
+        }
+        ApiKey::PushTelemetry => {
+            |call| call.lend_with_software_to(client_metrics::handle_push_telemetry)
+        }
+        ApiKey::UnregisterBroker => |call| call.pass_to(unregister::handle_unregister_broker),
+        ApiKey::UnregisterController => {
+            |call| call.pass_to(unregister::handle_unregister_controller)
+        }
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for a Raft quorum API.
+fn quorum_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::cluster::{describe_quorum, raft_voters};
+    use api::nodes;
+
+    let handler: Handler = match key {
+        ApiKey::DescribeQuorum => |call| call.pass_to(describe_quorum::handle),
+        ApiKey::Vote => |call| call.lend_to(nodes::handle_vote),
+        ApiKey::BeginQuorumEpoch => |call| call.lend_to(nodes::begin_quorum_epoch),
+        ApiKey::EndQuorumEpoch => |call| call.lend_to(nodes::end_quorum_epoch),
+        ApiKey::FetchSnapshot => |call| call.pass_to(nodes::fetch_snapshot),
+        ApiKey::AddRaftVoter => |call| call.pass_to(raft_voters::add),
+        ApiKey::RemoveRaftVoter => |call| call.pass_to(raft_voters::remove),
+        ApiKey::UpdateRaftVoter => |call| call.pass_to(raft_voters::update),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for an API that other nodes call on the controller.
+fn controller_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::{envelope, nodes};
+
+    let handler: Handler = match key {
+        ApiKey::Envelope => |call| call.lend_to(envelope::handle),
+        ApiKey::AlterPartition => |call| call.pass_to_controller(identity::<AlterPartitionRequest>),
+        ApiKey::BrokerRegistration => {
+            |call| call.pass_to_controller(BrokerRegistrationRequest::into_owned)
+        }
+        ApiKey::BrokerHeartbeat => |call| call.pass_to(nodes::handle_broker_heartbeat),
+        ApiKey::AllocateProducerIds => {
+            |call| call.pass_to_controller(identity::<AllocateProducerIdsRequest>)
+        }
+        ApiKey::ControllerRegistration => {
+            |call| call.pass_to_controller(ControllerRegistrationRequest::into_owned)
+        }
+        ApiKey::AssignReplicasToDirs => {
+            |call| call.pass_to_controller(identity::<AssignReplicasToDirsRequest>)
+        }
+        ApiKey::AlterMirrorTopics => {
+            |call| call.pass_to_controller(AlterMirrorTopicsRequest::into_owned)
+        }
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for a backup, restore or mirror API.
+fn backup_and_mirror_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::cluster::{backup, mirrors};
+
+    let handler: Handler = match key {
+        ApiKey::ClusterBackup => |call| call.lend_to(backup::describe_or_start),
+        ApiKey::PrepareBackup => |call| call.pass_to(backup::prepare),
+        ApiKey::RestorePartition => |call| call.pass_to(backup::restore_partition),
+        ApiKey::RestoreMetadata => |call| call.pass_to(backup::restore_metadata),
+        ApiKey::AlterMirror => |call| call.pass_to(mirrors::alter),
+        ApiKey::DescribeMirrors => |call| call.lend_to(mirrors::describe),
+        ApiKey::VerifyMirror => |call| call.pass_to(mirrors::verify),
+        ApiKey::SyncMirrorReplicas => |call| call.pass_to(mirrors::sync_replicas),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for a transaction API.
+fn transaction_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::transactions::{add_partitions, describe, end_txn, init_producer_id, write_markers};
+
+    let handler: Handler = match key {
+        ApiKey::InitProducerId => |call| call.lend_to(init_producer_id::handle),
+        ApiKey::AddPartitionsToTxn => |call| call.lend_to(add_partitions::handle),
+        ApiKey::AddOffsetsToTxn => |call| call.lend_to(add_partitions::handle_offsets),
+        ApiKey::EndTxn => |call| call.lend_to(end_txn::handle),
+        ApiKey::WriteTxnMarkers => |call| call.lend_to(write_markers::handle),
+        ApiKey::DescribeTransactions => |call| call.lend_to(describe::handle),
+        ApiKey::ListTransactions => |call| call.lend_to(describe::handle_list),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for an API of classic, consumer or streams groups.
+fn group_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::groups::{
+        consumer_group_describe, consumer_group_heartbeat, delete_groups, describe_groups,
+        find_coordinator, heartbeat, join_group, leave_group, list_groups, offset_commit,
+        offset_delete, offset_fetch, streams_group_describe, streams_group_heartbeat,
+        streams_topology_description, sync_group, txn_offset_commit,
+    };
+
+    let handler: Handler = match key {
+        ApiKey::FindCoordinator => |call| call.pass_to(find_coordinator::handle),
+        ApiKey::OffsetCommit => |call| call.pass_to(offset_commit::handle),
+        ApiKey::OffsetFetch => |call| call.pass_to(offset_fetch::handle),
+        ApiKey::JoinGroup => |call| call.lend_to(join_group::handle),
+        ApiKey::Heartbeat => |call| call.lend_to(heartbeat::handle),
+        ApiKey::LeaveGroup => |call| call.lend_to(leave_group::handle),
+        ApiKey::SyncGroup => |call| call.lend_to(sync_group::handle),
+        ApiKey::DescribeGroups => |call| call.lend_to(describe_groups::handle),
+        ApiKey::ListGroups => |call| call.lend_to(list_groups::handle),
+        ApiKey::DeleteGroups => |call| call.lend_to(delete_groups::handle),
+        ApiKey::ConsumerGroupHeartbeat => |call| call.lend_to(consumer_group_heartbeat::handle),
+        ApiKey::ConsumerGroupDescribe => |call| call.lend_to(consumer_group_describe::handle),
+        ApiKey::StreamsGroupHeartbeat => |call| call.lend_to(streams_group_heartbeat::handle),
+        ApiKey::StreamsGroupDescribe => |call| call.lend_to(streams_group_describe::handle),
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            |call| call.lend_to(streams_topology_description::handle)
+        }
+        ApiKey::OffsetDelete => |call| call.pass_to(offset_delete::handle),
+        ApiKey::TxnOffsetCommit => |call| call.pass_to(txn_offset_commit::handle),
+        _ => return None,
+    };
+    Some(handler)
+}
+
+/// Returns the handler for a share group API.
+fn share_group_api_handler(key: ApiKey) -> Option<Handler> {
+    use api::share_groups::{acknowledge, describe, fetch, heartbeat, offsets, states};
+
+    let handler: Handler = match key {
+        ApiKey::ShareGroupHeartbeat => |call| call.lend_to(heartbeat::handle),
+        ApiKey::ShareGroupDescribe => |call| call.lend_to(describe::handle),
+        ApiKey::ShareFetch => |call| call.lend_with_connection_to(fetch::handle),
+        ApiKey::ShareAcknowledge => |call| call.lend_to(acknowledge::handle),
+        ApiKey::InitializeShareGroupState => |call| call.lend_to(states::initialize),
+        ApiKey::ReadShareGroupState => |call| call.lend_to(states::read),
+        ApiKey::WriteShareGroupState => |call| call.lend_to(states::write),
+        ApiKey::DeleteShareGroupState => |call| call.lend_to(states::delete),
+        ApiKey::ReadShareGroupStateSummary => |call| call.lend_to(states::read_summary),
+        ApiKey::DescribeShareGroupOffsets => |call| call.pass_to(offsets::describe),
+        ApiKey::AlterShareGroupOffsets => |call| call.pass_to(offsets::alter),
+        ApiKey::DeleteShareGroupOffsets => |call| call.pass_to(offsets::delete),
+        _ => return None,
+    };
+    Some(handler)
+}
+
 /// Handles a Fetch, which reads the metadata log on a controller listener and topics on any other listener.
-fn handle_fetch(
-    broker: &Arc<Broker>,
-    caller: &Caller,
-    cx: OptionalConnection<'_>,
-    body: &mut Reader<'_>,
-) -> Result<Reply, Reply> {
+fn handle_fetch(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let Call {
+        broker,
+        caller,
+        connection,
+        body,
+    } = call;
     let request = decode(caller, body)?;
 
     if !caller.is_on_controller_listener() {
-        let session = cx.map(|cx| &mut cx.session);
+        let session = connection.map(|cx| &mut cx.session);
         return Ok(api::records::fetch::handle(
             broker, caller, session, &request,
         ));
@@ -329,129 +687,80 @@ fn handle_fetch(
     ))
 }
 
-/// Returns the handler for an API. This is the only list of served APIs.
-#[rustfmt::skip] // the table is easier to read with one line per API
-fn handler_for(key: ApiKey) -> Option<Handler> {
-    let handler: Handler = match key {
-        ApiKey::Produce => |broker, caller, _, body| Ok(api::records::produce::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Fetch => handle_fetch,
-        ApiKey::ListOffsets => |broker, caller, _, body| Ok(api::records::list_offsets::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::Metadata => |broker, caller, cx, body| Ok(api::topics::metadata::handle(broker, caller, cx.map(|cx| &cx.client), decode(caller, body)?)),
-        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(&broker.context, caller, require_connection(cx)?, &decode(caller, body)?)),
-        ApiKey::DescribeAcls => |broker, caller, _, body| Ok(api::cluster::acls::describe(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::CreateAcls => |broker, caller, _, body| Ok(api::cluster::acls::create(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DeleteAcls => |broker, caller, _, body| Ok(api::cluster::acls::delete(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DescribeClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::describe(&broker.context, caller, &decode_with_error_response(caller, body, error_responses::describe_quotas)?)),
-        ApiKey::AlterClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::alter(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::SaslHandshake => |broker, caller, cx, body| Ok(sasl::handle_handshake(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
-        ApiKey::SaslAuthenticate => |broker, caller, cx, body| Ok(sasl::handle_authenticate(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
-        ApiKey::DescribeUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::describe(&broker.context, caller, &decode_with_error_response(caller, body, error_responses::describe_scram)?)),
-        ApiKey::AlterUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::alter(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::CreateDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::create(broker, caller, decode(caller, body)?)),
-        ApiKey::RenewDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::renew(broker, caller, decode(caller, body)?)),
-        ApiKey::ExpireDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::expire(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::describe(broker, caller, &decode(caller, body)?)),
-        ApiKey::CreateTopics => |broker, caller, _, body| Ok(api::topics::create_topics::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DeleteTopics => |broker, caller, _, body| Ok(api::topics::delete_topics::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DeleteRecords => |broker, caller, _, body| Ok(api::records::delete_records::handle(&broker.replica_manager, caller, decode(caller, body)?)),
-        ApiKey::InitProducerId => |broker, caller, _, body| Ok(api::transactions::init_producer_id::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::AddPartitionsToTxn => |broker, caller, _, body| Ok(api::transactions::add_partitions::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::AddOffsetsToTxn => |broker, caller, _, body| Ok(api::transactions::add_partitions::handle_offsets(broker, caller, &decode(caller, body)?)),
-        ApiKey::EndTxn => |broker, caller, _, body| Ok(api::transactions::end_txn::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::WriteTxnMarkers => |broker, caller, _, body| Ok(api::transactions::write_markers::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DescribeTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ListTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle_list(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::OffsetForLeaderEpoch => |broker, caller, _, body| Ok(api::records::offset_for_leader_epoch::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
-        ApiKey::DescribeConfigs => |broker, caller, _, body| Ok(api::configs::describe_configs::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::AlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_legacy(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::AlterReplicaLogDirs => |broker, caller, _, body| Ok(api::cluster::alter_log_dirs::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
-        ApiKey::CreatePartitions => |broker, caller, _, body| Ok(api::topics::create_partitions::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::IncrementalAlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_incremental(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeQuorum => |broker, caller, _, body| Ok(api::cluster::describe_quorum::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::UpdateFeatures => |broker, caller, _, body| Ok(api::cluster::update_features::handle(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
-        ApiKey::ListConfigResources => |broker, caller, _, body| Ok(api::configs::list_config_resources::handle(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::handle_get_subscriptions(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
-        ApiKey::PushTelemetry => |broker, caller, cx, body| Ok(api::cluster::client_metrics::handle_push_telemetry(broker, caller, &require_connection(cx)?.client, &decode(caller, body)?)),
-        ApiKey::DescribeTopicPartitions => |broker, caller, _, body| Ok(api::topics::describe_topic_partitions::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::ElectLeaders => |broker, caller, _, body| Ok(api::topics::elect_leaders::handle(&broker.context, caller, decode_with_error_response(caller, body, |request, error| error_responses::elect_leaders(request, caller.version(), error))?)),
-        ApiKey::AlterPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::alter(&broker.context, caller, decode_with_error_response(caller, body, error_responses::alter_reassignments)?)),
-        ApiKey::ListPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::list(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::handle_unregister_broker(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::handle_unregister_controller(&broker.context, caller, decode(caller, body)?)),
-        _ => return inter_node_api_handler(key).or_else(|| group_api_handler(key)),
-    };
-    Some(handler)
+fn handle_metadata(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let software = call.connection.map(|cx| &cx.client);
+    let request = decode(call.caller, call.body)?;
+
+    Ok(api::topics::metadata::handle(
+        call.broker,
+        call.caller,
+        software,
+        request,
+    ))
 }
 
-/// Returns the handler for an inter-node or quorum membership API.
-#[rustfmt::skip] // the table is easier to read with one line per API
-fn inter_node_api_handler(key: ApiKey) -> Option<Handler> {
-    let handler: Handler = match key {
-        ApiKey::Envelope => |broker, caller, _, body| Ok(api::envelope::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::handle_vote(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::BeginQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::begin_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::EndQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::end_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
-        ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AlterPartitionRequest>(caller, body)?)),
-        ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::handle_broker_heartbeat(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
-        ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
-        ApiKey::ClusterBackup => |broker, caller, _, body| Ok(api::cluster::backup::describe_or_start(broker, caller, &decode(caller, body)?)),
-        ApiKey::PrepareBackup => |broker, caller, _, body| Ok(api::cluster::backup::prepare(broker, caller, decode(caller, body)?)),
-        ApiKey::RestorePartition => |broker, caller, _, body| Ok(api::cluster::backup::restore_partition(broker, caller, decode(caller, body)?)),
-        ApiKey::RestoreMetadata => |broker, caller, _, body| Ok(api::cluster::backup::restore_metadata(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::AddRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::add(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::RemoveRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::remove(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(&broker.context, caller, decode(caller, body)?)),
-        ApiKey::AlterMirror => |broker, caller, _, body| Ok(api::cluster::mirrors::alter(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeMirrors => |broker, caller, _, body| Ok(api::cluster::mirrors::describe(broker, caller, &decode(caller, body)?)),
-        ApiKey::VerifyMirror => |broker, caller, _, body| Ok(api::cluster::mirrors::verify(broker, caller, decode(caller, body)?)),
-        ApiKey::AlterMirrorTopics => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AlterMirrorTopicsRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::SyncMirrorReplicas => |broker, caller, _, body| Ok(api::cluster::mirrors::sync_replicas(broker, caller, decode(caller, body)?)),
-        _ => return None,
-    };
-    Some(handler)
+fn handle_describe_quotas(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let Call {
+        broker,
+        caller,
+        body,
+        ..
+    } = call;
+    let request = decode_with_error_response(caller, body, error_responses::describe_quotas)?;
+
+    Ok(api::cluster::client_quotas::describe(
+        &broker.context,
+        caller,
+        &request,
+    ))
 }
 
-/// Returns the handler for a group API.
-#[rustfmt::skip]
-fn group_api_handler(key: ApiKey) -> Option<Handler> {
-    let handler: Handler = match key {
-        ApiKey::FindCoordinator => |broker, caller, _, body| Ok(api::groups::find_coordinator::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::OffsetCommit => |broker, caller, _, body| Ok(api::groups::offset_commit::handle(&broker.coordinators, caller, decode(caller, body)?)),
-        ApiKey::OffsetFetch => |broker, caller, _, body| Ok(api::groups::offset_fetch::handle(&broker.coordinators, caller, decode(caller, body)?)),
-        ApiKey::JoinGroup => |broker, caller, _, body| Ok(api::groups::join_group::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::Heartbeat => |broker, caller, _, body| Ok(api::groups::heartbeat::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::LeaveGroup => |broker, caller, _, body| Ok(api::groups::leave_group::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::SyncGroup => |broker, caller, _, body| Ok(api::groups::sync_group::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DescribeGroups => |broker, caller, _, body| Ok(api::groups::describe_groups::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ListGroups => |broker, caller, _, body| Ok(api::groups::list_groups::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DeleteGroups => |broker, caller, _, body| Ok(api::groups::delete_groups::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ConsumerGroupHeartbeat => |broker, caller, _, body| Ok(api::groups::consumer_group_heartbeat::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ConsumerGroupDescribe => |broker, caller, _, body| Ok(api::groups::consumer_group_describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::StreamsGroupHeartbeat => |broker, caller, _, body| Ok(api::groups::streams_group_heartbeat::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::StreamsGroupDescribe => |broker, caller, _, body| Ok(api::groups::streams_group_describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::StreamsGroupTopologyDescriptionUpdate => |broker, caller, _, body| Ok(api::groups::streams_topology_description::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::OffsetDelete => |broker, caller, _, body| Ok(api::groups::offset_delete::handle(&broker.coordinators, caller, decode(caller, body)?)),
-        ApiKey::ShareGroupHeartbeat => |broker, caller, _, body| Ok(api::share_groups::heartbeat::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ShareGroupDescribe => |broker, caller, _, body| Ok(api::share_groups::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ShareFetch => |broker, caller, cx, body| Ok(api::share_groups::fetch::handle(broker, caller, require_connection(cx)?, &decode(caller, body)?)),
-        ApiKey::ShareAcknowledge => |broker, caller, _, body| Ok(api::share_groups::acknowledge::handle(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::InitializeShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::initialize(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::read(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::WriteShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::write(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DeleteShareGroupState => |broker, caller, _, body| Ok(api::share_groups::states::delete(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::share_groups::states::read_summary(&broker.coordinators, caller, &decode(caller, body)?)),
-        ApiKey::DescribeShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::describe(broker, caller, decode(caller, body)?)),
-        ApiKey::AlterShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::alter(broker, caller, decode(caller, body)?)),
-        ApiKey::DeleteShareGroupOffsets => |broker, caller, _, body| Ok(api::share_groups::offsets::delete(broker, caller, decode(caller, body)?)),
-        ApiKey::TxnOffsetCommit => |broker, caller, _, body| Ok(api::groups::txn_offset_commit::handle(&broker.coordinators, caller, decode(caller, body)?)),
-        _ => return None,
-    };
-    Some(handler)
+fn handle_describe_scram(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let Call {
+        broker,
+        caller,
+        body,
+        ..
+    } = call;
+    let request = decode_with_error_response(caller, body, error_responses::describe_scram)?;
+
+    Ok(api::cluster::scram::describe(
+        &broker.context,
+        caller,
+        &request,
+    ))
+}
+
+fn handle_elect_leaders(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let Call {
+        broker,
+        caller,
+        body,
+        ..
+    } = call;
+    let request = decode_with_error_response(caller, body, |request, error| {
+        error_responses::elect_leaders(request, caller.version(), error)
+    })?;
+
+    Ok(api::topics::elect_leaders::handle(
+        &broker.context,
+        caller,
+        request,
+    ))
+}
+
+fn handle_alter_reassignments(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let Call {
+        broker,
+        caller,
+        body,
+        ..
+    } = call;
+    let request = decode_with_error_response(caller, body, error_responses::alter_reassignments)?;
+
+    Ok(api::topics::reassignments::alter(
+        &broker.context,
+        caller,
+        request,
+    ))
 }

@@ -237,7 +237,8 @@ where
     forward_until(context, caller, None, version, request, deadline).await
 }
 
-/// Forwards a caller's request to the active controller, and retries until `deadline` while there is none.
+/// Forwards a caller's request to the active controller, and retries until `deadline` while there is none. Reports an
+/// unknown outcome instead of an error that an earlier attempt, which may have been executed, would make misleading.
 async fn forward_until<R>(
     context: &NodeContext,
     caller: &Caller,

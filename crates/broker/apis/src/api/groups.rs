@@ -314,9 +314,9 @@ pub(super) fn run_on_shards<'a, T: 'static>(
 
     Box::pin(async move {
         for (shard_ids, pending) in submitted {
-            let reply = await_submitted_reply(pending).await;
-            let shard_results =
-                reply.and_then(|reply| extract_results(reply).ok_or_else(unexpected_reply_error));
+            let shard_results = await_submitted_reply(pending)
+                .await
+                .and_then(|reply| extract_results(reply).ok_or_else(unexpected_reply_error));
 
             match shard_results {
                 Ok(shard_results) => results.extend(shard_results),

@@ -63,13 +63,7 @@ pub(crate) fn handle_handshake(
     request: &SaslHandshakeRequest<'_>,
 ) -> Reply {
     let mechanisms: Vec<Mechanism> = broker.authentication.mechanisms(&cx.peer.listener);
-    let response = |code: ErrorCode| SaslHandshakeResponse {
-        error_code: code.code(),
-        mechanisms: mechanisms
-            .iter()
-            .map(|mechanism| Cow::Borrowed(mechanism.name()))
-            .collect(),
-    };
+    let response = |code| handshake_response(&mechanisms, code);
 
     let Some(sasl) = cx.session.sasl() else {
         return caller.reply_now(&response(ErrorCode::IllegalSaslState));
@@ -96,6 +90,16 @@ pub(crate) fn handle_handshake(
     // After a version 0 handshake, the client sends its tokens without SaslAuthenticate requests (KIP-152).
     sasl.uses_raw_tokens = caller.version() == 0;
     caller.reply_now(&response(ErrorCode::None))
+}
+
+fn handshake_response(enabled: &[Mechanism], code: ErrorCode) -> SaslHandshakeResponse<'static> {
+    SaslHandshakeResponse {
+        error_code: code.code(),
+        mechanisms: enabled
+            .iter()
+            .map(|mechanism| Cow::Borrowed(mechanism.name()))
+            .collect(),
+    }
 }
 
 /// Handles SaslAuthenticate, which carries the mechanism's next token.

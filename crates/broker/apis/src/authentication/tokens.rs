@@ -44,6 +44,7 @@ enum SigningKeySource {
 }
 
 impl OauthTokenValidator {
+    /// Reads a listener's OAUTHBEARER settings, and loads the signing keys if they are in a file.
     pub(super) fn new(
         config: &NodeConfig,
         listener: &str,

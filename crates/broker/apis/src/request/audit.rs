@@ -435,6 +435,7 @@ impl EnabledAuditLog {
         state.buffer_first_line(key, written_at, line, kind);
     }
 
+    /// Writes the buffered lines to the file. If that fails, they stay buffered for the next flush.
     fn flush(&self, is_stopping: bool, log_dirs: &[LogDirHandle]) {
         let batch = self
             .state

@@ -14,6 +14,7 @@ use config::RestoreSource;
 use controller::VersionedRecord;
 use metadata::{MIRROR_LINK_RESOURCE_TYPE, MetadataImage};
 use node_context::TOPIC_CONFIGS;
+use protocol::messages::config_record::ConfigRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeSet;
 use types::{ApiError, Uuid};
@@ -120,14 +121,15 @@ fn check_requirement(caller: &Caller, requirement: &Requirement<'_>) -> Result<(
     caller.check(operation, resource)
 }
 
+/// The requirement for changes that only an administrator may make.
+const ADMINISTRATOR: Requirement<'_> = Requirement::Exactly(Operation::Alter, Resource::CLUSTER);
+
 /// Returns what `record` requires. `new_topics` are the topics that the records up to this one create.
 fn requirement<'a>(
     before: &'a MetadataImage,
     new_topics: &BTreeSet<&str>,
     record: &'a MetadataRecord<'_>,
 ) -> Requirement<'a> {
-    const ADMINISTRATOR: Requirement<'_> =
-        Requirement::Exactly(Operation::Alter, Resource::CLUSTER);
     let topic_name = |id: Uuid| before.topics().by_id(id).map(|topic| &**topic.name());
 
     match record {
@@ -142,17 +144,7 @@ fn requirement<'a>(
             None => Requirement::Nothing,
         },
 
-        MetadataRecord::Config(config) => match config.resource_type {
-            // The permission to create a topic covers its initial configs.
-            TOPIC_CONFIGS if new_topics.contains(&*config.resource_name) => Requirement::Nothing,
-            // Deleting a topic releases its link.
-            MIRROR_LINK_RESOURCE_TYPE => Requirement::Nothing,
-            metadata::MIRROR_RESOURCE_TYPE => ADMINISTRATOR,
-            other => Requirement::Exactly(
-                Operation::AlterConfigs,
-                acl_resource(other, &config.resource_name),
-            ),
-        },
+        MetadataRecord::Config(config) => config_requirement(new_topics, config),
         MetadataRecord::ClientQuota(_) => {
             Requirement::Exactly(Operation::AlterConfigs, Resource::CLUSTER)
         }
@@ -181,6 +173,24 @@ fn requirement<'a>(
         | MetadataRecord::RegisterController(_)
         | MetadataRecord::UnregisterController(_)
         | MetadataRecord::ZkMigrationState(_) => ADMINISTRATOR,
+    }
+}
+
+/// Returns what a config change requires. `new_topics` are the topics that the same request creates.
+fn config_requirement<'a>(
+    new_topics: &BTreeSet<&str>,
+    config: &'a ConfigRecord<'_>,
+) -> Requirement<'a> {
+    match config.resource_type {
+        // The permission to create a topic covers its initial configs.
+        TOPIC_CONFIGS if new_topics.contains(&*config.resource_name) => Requirement::Nothing,
+        // Deleting a topic releases its link.
+        MIRROR_LINK_RESOURCE_TYPE => Requirement::Nothing,
+        metadata::MIRROR_RESOURCE_TYPE => ADMINISTRATOR,
+        other => Requirement::Exactly(
+            Operation::AlterConfigs,
+            acl_resource(other, &config.resource_name),
+        ),
     }
 }
 

@@ -23,6 +23,14 @@ pub(crate) fn check_item_count(limits: &LimitMetrics, named: usize) -> Result<()
     )
 }
 
+/// Works like [`check_item_count`], given the number of partitions in each topic. A topic without partitions counts as
+/// one item, so that empty topics cannot evade the limit.
+pub(crate) fn check_partition_counts(
+    limits: &LimitMetrics,
+    partition_counts: impl Iterator<Item = usize>,
+) -> Result<(), ProtocolError> {
+    check_item_count(limits, partition_counts.map(|count| count.max(1)).sum())
+}
 #[cfg(test)]
 mod tests {
     use super::MAX_REQUEST_ITEMS;

@@ -48,7 +48,8 @@ impl SampleRing {
             .is_none_or(|last| last.at_ms / step_ms != now_ms / step_ms)
     }
 
-    /// Adds a sample and drops the expired ones, unless the ring already has a sample for this step.
+    /// Adds a sample and drops the expired ones, unless the ring already has a sample for this step. The added sample
+    /// has the lowest count of online brokers since the previous one, so that a short outage is not missed.
     fn record(&mut self, sample: BrokerSample, resolution: Resolution) {
         let Resolution {
             step_ms,

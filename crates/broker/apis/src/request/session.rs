@@ -95,6 +95,7 @@ pub struct Session {
 }
 
 impl Session {
+    /// Creates the session of a new connection from `remote`, whose client is anonymous.
     pub(crate) fn new(
         listener: Arc<str>,
         is_controller_listener: bool,

@@ -207,6 +207,7 @@ impl RequestTrace {
             .sum()
     }
 
+    /// Logs a warning with the time that the request spent in each phase.
     #[cold]
     fn log_as_slow(&self, outcome: Outcome) {
         let api = self

@@ -78,7 +78,8 @@ async fn preview(
     })
 }
 
-/// Connects to the source if the request changes how it is reached, so that a mistake is reported immediately.
+/// Connects to the source if the request changes how it is reached, so that a mistake is reported immediately. Then
+/// sets the source's cluster ID in the request.
 async fn check_source(
     broker: &Broker,
     request: &mut AlterMirrorRequest<'_>,

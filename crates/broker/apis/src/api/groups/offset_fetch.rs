@@ -154,19 +154,10 @@ fn submit_fetch(
 ) -> PendingGroupFetch {
     let image = coordinators.context.image();
 
-    let mut requested = Vec::new();
-    let mut rejected = Vec::new();
-    if let Some(topics) = &mut group.topics {
-        if caller.version() >= TOPIC_IDS_MIN_VERSION {
-            rejected.extend(resolve_topic_ids(&image, topics));
-        }
-        requested.extend(
-            topics
-                .iter()
-                .map(|topic| topic_error(topic, ErrorCode::None)),
-        );
-        rejected.extend(remove_unauthorized(caller, topics));
-    }
+    let (requested, rejected) = match &mut group.topics {
+        Some(topics) => screen_topics(caller, &image, topics),
+        None => Default::default(),
+    };
 
     let group_id = group.group_id.to_string();
     let shard = caller
@@ -198,6 +189,30 @@ fn submit_fetch(
         reply,
         leadership,
     }
+}
+
+/// Removes the topics that have an unknown ID or that the caller may not describe. Returns an entry without offsets
+/// for each topic whose name is known, and the errors of the removed topics.
+fn screen_topics(
+    caller: &Caller,
+    image: &MetadataImage,
+    topics: &mut Vec<OffsetFetchRequestTopics<'_>>,
+) -> (
+    Vec<OffsetFetchResponseTopics<'static>>,
+    Vec<OffsetFetchResponseTopics<'static>>,
+) {
+    let mut rejected = Vec::new();
+    if caller.version() >= TOPIC_IDS_MIN_VERSION {
+        rejected.extend(resolve_topic_ids(image, topics));
+    }
+
+    let requested = topics
+        .iter()
+        .map(|topic| topic_error(topic, ErrorCode::None))
+        .collect();
+    rejected.extend(remove_unauthorized(caller, topics));
+
+    (requested, rejected)
 }
 
 /// Fills in the name of each topic from its ID. Removes the topics with unknown IDs, and returns their errors.

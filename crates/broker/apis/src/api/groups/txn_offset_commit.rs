@@ -129,15 +129,7 @@ async fn verify_and_commit_offsets(
             partitions: vec![(GroupShardState::TOPIC.into(), index)],
             should_add,
         };
-        let codes = add_or_verify_partitions(coordinators, &offsets_partition).await;
-
-        if let Some(&code) = codes.first()
-            && code != ErrorCode::None
-        {
-            let reason =
-                "the transaction coordinator refused to add the group's offsets to the transaction";
-            return Err(ApiError::new(code, reason));
-        }
+        add_or_verify_offsets_partition(coordinators, &offsets_partition).await?;
     }
 
     let submitted = coordinators.groups.check_and_submit(
@@ -150,6 +142,23 @@ async fn verify_and_commit_offsets(
         None,
     );
     await_submitted_reply(submitted).await
+}
+
+/// Has the transaction coordinator add or verify the one partition in `offsets_partition`.
+async fn add_or_verify_offsets_partition(
+    coordinators: &Coordinators,
+    offsets_partition: &TxnPartitionsToAdd<'_>,
+) -> Result<(), ApiError> {
+    let codes = add_or_verify_partitions(coordinators, offsets_partition).await;
+
+    if let Some(&code) = codes.first()
+        && code != ErrorCode::None
+    {
+        let reason =
+            "the transaction coordinator refused to add the group's offsets to the transaction";
+        return Err(ApiError::new(code, reason));
+    }
+    Ok(())
 }
 
 /// Reports any error of the offsets partition as NOT_COORDINATOR, unless the producer was fenced.
@@ -222,6 +231,7 @@ fn build_response(
     }
 }
 
+/// Converts a topic's OffsetCommit results to those of TxnOffsetCommit.
 fn to_txn_response_topic(
     topic: OffsetCommitResponseTopic<'static>,
 ) -> TxnOffsetCommitResponseTopic<'static> {

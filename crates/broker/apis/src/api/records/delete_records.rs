@@ -33,6 +33,8 @@ struct PendingDeletion {
     index: usize,
 }
 
+/// Advances the log start offsets of the requested partitions. Responds once the new offsets are on disk and the
+/// in-sync replicas have reached them, or when the request times out.
 pub(crate) fn handle(
     manager: &Arc<ReplicaManager>,
     caller: &Caller,
@@ -182,8 +184,9 @@ async fn await_start_offsets(
     }
 }
 
-/// Waits until the new log start offsets have been written to this node's disks. If a partition moves to another log
-/// directory in the meantime, waits until its offset has been written there.
+/// Waits until the new log start offsets have been written to this node's disks, and returns the result for each of
+/// the `pending` deletions. If a partition moves to another log directory in the meantime, waits until its offset has
+/// been written there.
 async fn flush_start_offsets(
     manager: &ReplicaManager,
     pending: &[PendingDeletion],

@@ -27,6 +27,7 @@ pub(crate) fn handle(
     })
 }
 
+/// Describes the active producers of each requested partition. An error of the topic is repeated for each partition.
 fn describe_topic<'r>(
     manager: &ReplicaManager,
     caller: &Caller,

@@ -6,6 +6,7 @@
 use crate::Broker;
 use crate::api::records::fetch::wait::read_or_wait;
 use crate::request::caller::Caller;
+use crate::request::item_limit::check_partition_counts;
 use crate::request::session::Session;
 use network::Reply;
 use protocol::messages::fetch_request::FetchRequest;
@@ -25,6 +26,7 @@ mod wait;
 pub use followers::DelayedFollowerFetches;
 pub use sessions::FetchSessions;
 
+/// Handles a Fetch of topic partitions from a consumer or a follower.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -38,15 +40,8 @@ pub(crate) fn handle(
     };
     caller.trace(|trace| trace.set_kind(kind));
 
-    // A topic without partitions counts as one item, so that empty topics cannot evade the limit.
-    let item_count = request
-        .topics
-        .iter()
-        .map(|topic| topic.partitions.len().max(1))
-        .sum();
-    if let Err(reason) =
-        crate::request::item_limit::check_item_count(&broker.context.metrics.limits, item_count)
-    {
+    let partition_counts = request.topics.iter().map(|topic| topic.partitions.len());
+    if let Err(reason) = check_partition_counts(&broker.context.metrics.limits, partition_counts) {
         return Reply::Close(reason.into());
     }
 

@@ -37,6 +37,7 @@ const LEADER_EPOCH_MIN_VERSION: i16 = 4;
 /// The first version whose clients understand OFFSET_NOT_AVAILABLE.
 const OFFSET_NOT_AVAILABLE_MIN_VERSION: i16 = 5;
 
+/// Looks up an offset in each requested partition. Responds immediately, unless the lookups must wait or take long.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -257,7 +258,14 @@ async fn find_remote_offset(
         partition,
         Timestamp(requested.timestamp),
     )?;
-    match caller.timers().timeout(time_left, search).await {
+    remote_search_result(caller.timers().timeout(time_left, search).await)
+}
+
+/// Returns the result of a tiered storage search. `outcome` is `None` if the search has timed out.
+fn remote_search_result<E>(
+    outcome: Option<Result<Result<Option<FoundOffset>, ApiError>, E>>,
+) -> Result<Option<FoundOffset>, ApiError> {
+    match outcome {
         Some(Ok(result)) => result,
         Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
@@ -439,6 +447,7 @@ fn find_offset(
     }
 }
 
+/// Converts the result of one partition's lookup to its entry in a response of this `version`.
 fn partition_response(
     version: i16,
     partition_index: i32,

@@ -14,6 +14,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
 use std::borrow::Cow;
 use types::{ApiError, LeaderEpoch, Offset};
 
+/// Responds with the end offset of the requested leader epoch in each partition.
 pub(crate) fn handle(
     manager: &ReplicaManager,
     caller: &Caller,
@@ -70,6 +71,7 @@ fn find_epoch_end_offset(
     )
 }
 
+/// Converts the result of one partition's lookup to its response entry. An unknown epoch is not an error.
 fn epoch_end_offset(
     requested: &OffsetForLeaderPartition,
     lookup: Result<Option<(LeaderEpoch, Offset)>, ApiError>,

@@ -55,6 +55,7 @@ const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
 const TRANSACTIONAL_FLAG_MASK: u8 = 0x10;
 
+/// Appends the batches of a Produce request. Transactions and schemas are checked first, if the request needs that.
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.replica_manager;
 
@@ -224,6 +225,7 @@ impl<'r> AppendResults<'r> {
         let topic_position = self.current_topic_position();
         let partition_responses = &mut self.response.responses[topic_position].partition_responses;
 
+        // With acks=1, a buffered batch must first be written. With acks=all, the batch must first be committed.
         if acks == 1 && outcome.is_buffered {
             self.buffered_partition = Some(batch.partition);
         } else if acks == ACKS_ALL
@@ -478,10 +480,9 @@ fn append(
 
     let partition = target.partition;
     let bytes = batch_bytes(data)?;
-    let policy = partition.produce_policy(context.clock.wall_time());
     let policy = BatchValidationConfig {
         max_decompressed_batch_bytes: *decompressed_left,
-        ..policy
+        ..partition.produce_policy(context.clock.wall_time())
     };
     check_codec(caller.version(), data)?;
 

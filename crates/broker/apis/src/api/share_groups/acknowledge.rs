@@ -3,6 +3,7 @@
 use super::acknowledgements::{AcknowledgeResults, AcknowledgingMember};
 use super::validate_group_member;
 use crate::request::caller::Caller;
+use crate::request::item_limit::check_partition_counts;
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use node_context::NodeContext;
@@ -21,21 +22,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, TopicIdPartition};
 
+/// Applies a member's acknowledgements, and responds once they are persisted. Then ends the session if it is asked to.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     request: &ShareAcknowledgeRequest<'_>,
 ) -> Reply {
-    // A topic without partitions counts as one item, so that empty topics cannot evade the limit.
-    let item_count = request
-        .topics
-        .iter()
-        .map(|topic| topic.partitions.len().max(1))
-        .sum();
-    if let Err(reason) = crate::request::item_limit::check_item_count(
-        &coordinators.context.metrics.limits,
-        item_count,
-    ) {
+    let limits = &coordinators.context.metrics.limits;
+    let partition_counts = request.topics.iter().map(|topic| topic.partitions.len());
+    if let Err(reason) = check_partition_counts(limits, partition_counts) {
         return Reply::Close(reason.into());
     }
 
@@ -117,6 +112,7 @@ fn partition_acks(partition: &AcknowledgePartition) -> Vec<Acknowledgement> {
         .collect()
 }
 
+/// Builds the response from the result of each partition, with the endpoints of the leaders that it refers to.
 fn build_response(
     coordinators: &Coordinators,
     caller: &Caller,

@@ -52,19 +52,20 @@ impl AcknowledgingMember<'_> {
         let mut has_acks = false;
 
         for (tp, batches) in acks {
-            match self.acknowledge_partition(tp, &batches) {
-                Ok(Some(write)) => {
-                    pending_writes.push((tp, write));
-                    has_acks = true;
-                }
+            let outcome = self.acknowledge_partition(tp, &batches);
+            has_acks |= match &outcome {
+                Ok(_) => !batches.is_empty(),
+                // Only a partition with acknowledgements gets as far as checking the state of its records.
+                Err(error) => error.code == ErrorCode::InvalidRecordState,
+            };
+
+            match outcome {
+                Ok(Some(write)) => pending_writes.push((tp, write)),
                 Ok(None) if batches.is_empty() => empty_partitions.push(tp),
                 Ok(None) => {
                     results.insert(tp, Ok(()));
-                    has_acks = true;
                 }
                 Err(error) => {
-                    // Only a partition with acknowledgements gets as far as checking the state of its records.
-                    has_acks |= error.code == ErrorCode::InvalidRecordState;
                     results.insert(tp, Err(error));
                 }
             }
@@ -97,32 +98,45 @@ impl AcknowledgingMember<'_> {
             return Ok(None);
         }
 
-        let coordinators = self.coordinators;
         let key = share_partition_key(self.group, tp);
-        let Some(share_partition) = coordinators.share_partitions.get_cached(&key) else {
+        let Some(share_partition) = self.coordinators.share_partitions.get_cached(&key) else {
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, ""));
         };
 
+        let update = self.apply_batches(&share_partition, batches)?;
+        self.count_acknowledged(batches);
+
+        Ok(update.map(|update| self.start_write(share_partition, update)))
+    }
+
+    /// Applies acknowledgements to a share partition. Returns the write that persists them, if they change its state.
+    fn apply_batches(
+        &self,
+        share_partition: &HostedSharePartition,
+        batches: &[Acknowledgement],
+    ) -> Result<Option<StateWrite>, ApiError> {
+        let coordinators = self.coordinators;
         let limits = coordinators
             .share_partitions
             .settings(self.image, self.group)
             .limits;
         let now = coordinators.context.clock.monotonic();
+
         let outcome = share_partition.with_state(coordinators, |share| {
             let outcome = share.acknowledge(now, &limits, self.member, batches);
             (outcome, NO_WAKEUP)
         })?;
-        tracing::debug!(share = %key, member = %self.member, ?batches, ?outcome, "applied acknowledgements");
+        tracing::debug!(
+            share = %share_partition.key, member = %self.member, ?batches, ?outcome,
+            "applied acknowledgements"
+        );
 
         let Some(outcome) = outcome else {
             // The share partition is still loading, so this leader cannot have delivered the acknowledged records.
             let reason = "these records were never delivered";
             return Err(ApiError::new(ErrorCode::InvalidRecordState, reason));
         };
-        let update = outcome?;
-        self.count_acknowledged(batches);
-
-        Ok(update.map(|update| self.start_write(share_partition, update)))
+        outcome
     }
 
     fn count_acknowledged(&self, batches: &[Acknowledgement]) {

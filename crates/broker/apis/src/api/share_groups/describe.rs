@@ -12,6 +12,7 @@ use protocol::messages::share_group_describe_response::{
 };
 use std::sync::Arc;
 
+/// Describes the requested share groups.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,

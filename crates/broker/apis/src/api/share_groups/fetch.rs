@@ -11,6 +11,7 @@ use super::{check_partition, share_partition_key, validate_group_member};
 use crate::Broker;
 use crate::api::share_groups::fetch::plan::{ShareFetchPlan, ShareFetchTarget};
 use crate::request::caller::Caller;
+use crate::request::item_limit::check_partition_counts;
 use crate::request::session::Session;
 use metadata::MetadataImage;
 use network::{ConnectionContext, Reply};
@@ -31,21 +32,16 @@ const RECORD_LIMIT: i8 = 1;
 /// The maximum number of tiered storage reads per request. Everything read stays in memory until the response is sent.
 const MAX_REMOTE_READS: usize = 8;
 
+/// Applies a member's acknowledgements and acquires records for it. Responds once the acknowledgements are persisted
+/// and the wait for records has ended.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     request: &ShareFetchRequest<'_>,
 ) -> Reply {
-    // A topic without partitions counts as one item, so that empty topics cannot evade the limit.
-    let item_count = request
-        .topics
-        .iter()
-        .map(|topic| topic.partitions.len().max(1))
-        .sum();
-    if let Err(reason) =
-        crate::request::item_limit::check_item_count(&broker.context.metrics.limits, item_count)
-    {
+    let partition_counts = request.topics.iter().map(|topic| topic.partitions.len());
+    if let Err(reason) = check_partition_counts(&broker.context.metrics.limits, partition_counts) {
         return Reply::Close(reason.into());
     }
 
@@ -158,7 +154,7 @@ fn prepare_fetch(
     let group: Arc<str> = group.into();
     let member: Arc<str> = member.into();
 
-    let mut partitions = session_partitions(broker, cx, request, &group, &member)?;
+    let partitions = session_partitions(broker, cx, request, &group, &member)?;
     let image = broker.context.image();
 
     let mut pending_acks = None;
@@ -174,37 +170,45 @@ fn prepare_fetch(
         pending_acks = Some(acknowledger.acknowledge(request_acks(request)));
     }
 
-    let closes_session = request.share_session_epoch == FINAL_EPOCH;
-    let only_acknowledges = closes_session || request.is_renew_ack;
-    if only_acknowledges {
-        partitions.clear();
+    let acquire_request = acquire_request(request, member);
+    let mut plan = plan_without_targets(broker, caller, &image, request, group, acquire_request);
+
+    let only_acknowledges = plan.closes_session || request.is_renew_ack;
+    if !only_acknowledges {
+        plan.targets = partitions
+            .into_iter()
+            .map(|tp| resolve_target(broker, caller, &image, &plan.group, tp))
+            .collect();
     }
+    Ok((plan, pending_acks))
+}
 
+/// Returns the limits and the deadline of a fetch, with no partitions to read yet.
+fn plan_without_targets(
+    broker: &Broker,
+    caller: &Caller,
+    image: &MetadataImage,
+    request: &ShareFetchRequest<'_>,
+    group: Arc<str>,
+    acquire_request: AcquireRequest,
+) -> ShareFetchPlan {
     let bytes_max = response_bytes_max(broker, caller, request);
-    let settings = broker
-        .coordinators
-        .share_partitions
-        .settings(&image, &group);
-    let targets = partitions
-        .into_iter()
-        .map(|tp| resolve_target(broker, caller, &image, &group, tp))
-        .collect();
-
+    let settings = broker.coordinators.share_partitions.settings(image, &group);
     let now = broker.context.clock.monotonic();
-    let plan = ShareFetchPlan {
+
+    ShareFetchPlan {
         group,
         settings,
-        targets,
-        acquire_request: acquire_request(request, member),
+        targets: Vec::new(),
+        acquire_request,
         bytes_min: usize::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(bytes_max),
         bytes_max,
         deadline: now.plus_millis(i64::from(request.max_wait_ms)),
         opens_session: request.share_session_epoch == INITIAL_EPOCH,
-        closes_session,
-    };
-    Ok((plan, pending_acks))
+        closes_session: request.share_session_epoch == FINAL_EPOCH,
+    }
 }
 
 fn has_acks(request: &ShareFetchRequest<'_>) -> bool {
@@ -369,14 +373,8 @@ async fn wait_for_records(
         watch.register();
 
         let is_expired = broker.context.clock.monotonic() >= plan.deadline;
-        let has_failed = remote_reads.iter().any(|remote| remote.read.is_err());
 
-        // The first read from tiered storage is always allowed. More reads may be needed, because another member can
-        // acquire the records before a read completes. Allow those until the deadline passes, a read fails or
-        // `MAX_REMOTE_READS` is reached.
-        let may_read_remote = remote_reads.is_empty()
-            || (remote_reads.len() < MAX_REMOTE_READS && !is_expired && !has_failed);
-
+        let may_read_remote = may_read_remote(&remote_reads, is_expired);
         let acquirer = RecordAcquirer::new(&broker.coordinators, plan, &remote_reads);
         let attempt = acquirer.acquire(is_expired, may_read_remote);
         if let Some(missing) = attempt.required_remote_read {
@@ -387,7 +385,7 @@ async fn wait_for_records(
 
         if is_expired || attempt.should_respond(plan) {
             // Clients retry a failed read immediately, so the delay is their only backoff.
-            if has_failed && attempt.bytes == 0 {
+            if has_failed_read(&remote_reads) && attempt.bytes == 0 {
                 tiers::delay_error_response(
                     &broker.replica_manager,
                     caller.timers(),
@@ -403,6 +401,20 @@ async fn wait_for_records(
             .wait_for_signal(caller.timers(), &signal, plan.deadline)
             .await;
     }
+}
+
+/// Returns whether a fetch may start another read from tiered storage.
+fn may_read_remote(remote_reads: &[RemoteRead], is_expired: bool) -> bool {
+    if remote_reads.is_empty() {
+        return true;
+    }
+
+    // More reads may be needed, because another member can acquire the records before a read completes.
+    remote_reads.len() < MAX_REMOTE_READS && !is_expired && !has_failed_read(remote_reads)
+}
+
+fn has_failed_read(remote_reads: &[RemoteRead]) -> bool {
+    remote_reads.iter().any(|remote| remote.read.is_err())
 }
 
 /// A guard that removes the fetch's wake-up signal from all waiter lists when dropped.

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, TopicIdPartition, Uuid};
 
+/// Passes a heartbeat to the group's coordinator shard, and initializes the state of partitions that are new to it.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,

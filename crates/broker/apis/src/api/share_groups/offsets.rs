@@ -94,6 +94,7 @@ fn error_message(error: &ApiError) -> Option<Cow<'static, str>> {
     Some(error.message.clone()).filter(|message| !message.is_empty())
 }
 
+/// Responds with the start offsets and the lag of each requested group, or with its error.
 pub(crate) fn describe(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -153,7 +154,21 @@ async fn describe_group(
     };
 
     let request = summary_request(&requested_group.unknown_tags);
-    let summaries = read_summaries(broker, &group, &partitions_by_topic, &request).await?;
+    let mut topics =
+        describe_partitions(broker, caller, &group, partitions_by_topic, &request).await?;
+    topics.extend(unavailable_topics);
+    Ok(topics)
+}
+
+/// Reads the state of a group's partitions with `request`, and returns their start offsets and lag.
+async fn describe_partitions(
+    broker: &Broker,
+    caller: &Caller,
+    group: &Arc<str>,
+    partitions_by_topic: PartitionsByTopicId,
+    request: &ShareStateRequest,
+) -> Result<Vec<Topic<'static>>, ApiError> {
+    let summaries = read_summaries(broker, group, &partitions_by_topic, request).await?;
     let latest = end_offsets::fetch_latest_offsets(
         &broker.replica_manager,
         caller.timers(),
@@ -177,7 +192,6 @@ async fn describe_group(
         });
     }
 
-    topics.extend(unavailable_topics);
     Ok(topics)
 }
 
@@ -330,6 +344,7 @@ fn unavailable_topic_result(
     }
 }
 
+/// Handles AlterShareGroupOffsets.
 pub(crate) fn alter(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -465,6 +480,7 @@ fn set_partition_error(
     }
 }
 
+/// Describes a request to set start offsets, for the audit log.
 fn describe_start_offsets(
     group: &str,
     topics: &[AlterShareGroupOffsetsRequestTopic<'_>],
@@ -499,6 +515,7 @@ fn alter_result(
     }
 }
 
+/// Handles DeleteShareGroupOffsets.
 pub(crate) fn delete(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -576,16 +593,7 @@ pub(crate) async fn delete_group_state(
     let mut deleted_ids = Vec::new();
 
     for (&topic_id, (_, indexes)) in partitions_by_topic {
-        // Try every partition, and keep the first error.
-        let mut outcome = Ok(());
-        for &index in indexes {
-            let key = share_partition_key(group, partition_key(topic_id, index));
-            let reply =
-                persister::send_with_retry(&broker.coordinators, &key, &ShareStateRequest::Delete)
-                    .await;
-            outcome = outcome.and(reply.map(drop));
-        }
-
+        let outcome = delete_topic_state(broker, group, topic_id, indexes).await;
         if outcome.is_ok() {
             deleted_ids.push(topic_id);
         }
@@ -604,6 +612,25 @@ pub(crate) async fn delete_group_state(
     }
 
     outcomes
+}
+
+/// Deletes a group's state for these partitions of one topic. Tries every partition, and returns the first error.
+async fn delete_topic_state(
+    broker: &Broker,
+    group: &Arc<str>,
+    topic_id: Uuid,
+    indexes: &BTreeSet<i32>,
+) -> Result<(), ApiError> {
+    let mut outcome = Ok(());
+    for &index in indexes {
+        let key = share_partition_key(group, partition_key(topic_id, index));
+        let reply =
+            persister::send_with_retry(&broker.coordinators, &key, &ShareStateRequest::Delete)
+                .await;
+        outcome = outcome.and(reply.map(drop));
+    }
+
+    outcome
 }
 
 fn topic_deletion_result(

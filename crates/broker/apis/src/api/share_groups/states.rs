@@ -5,6 +5,7 @@
 use super::share_partition_key;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::ReplyReceiver;
 use coordinator_runtime::share_partitions::persister::{
     ShareStateRequest, not_coordinator_error, submit_local,
 };
@@ -32,7 +33,7 @@ use protocol::messages::write_share_group_state_response as write_response;
 use protocol::wire::Response;
 use protocol::wire::UnknownTags;
 use share_coordinator::coordinator::{InitialState, Reply as CoordinatorReply};
-use share_coordinator::{LeaderEpochStarts, StateBatch, StateUpdate};
+use share_coordinator::{LeaderEpochStarts, ShareStates, StateBatch, StateUpdate};
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ApiError, Uuid};
@@ -80,21 +81,30 @@ fn submit_and_respond<R: Response + 'static>(
     Reply::Deferred(Box::pin(async move {
         let mut topics = Vec::with_capacity(submitted.len());
         for (topic_id, receivers) in submitted {
-            let mut outcomes = Vec::with_capacity(receivers.len());
-            for (index, receiver) in receivers {
-                let reply = match receiver {
-                    Ok(receiver) => receiver
-                        .await
-                        .unwrap_or_else(|_| Err(not_coordinator_error())),
-                    Err(error) => Err(error),
-                };
-                outcomes.push(to_partition_outcome(index, reply));
-            }
-            topics.push((topic_id, outcomes));
+            topics.push((topic_id, await_outcomes(receivers).await));
         }
 
         caller.encode_delayed(&build_response(topics))
     }))
+}
+
+/// Waits for the reply to each partition's request, or takes the error with which its submission failed.
+async fn await_outcomes(
+    receivers: Vec<(i32, Result<ReplyReceiver<ShareStates>, ApiError>)>,
+) -> Vec<PartitionOutcome> {
+    let mut outcomes = Vec::with_capacity(receivers.len());
+
+    for (index, receiver) in receivers {
+        let reply = match receiver {
+            Ok(receiver) => receiver
+                .await
+                .unwrap_or_else(|_| Err(not_coordinator_error())),
+            Err(error) => Err(error),
+        };
+        outcomes.push(to_partition_outcome(index, reply));
+    }
+
+    outcomes
 }
 
 fn to_partition_outcome(
@@ -129,6 +139,7 @@ fn collect_if_valid(
     }
 }
 
+/// Handles InitializeShareGroupState.
 pub(crate) fn initialize(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -186,6 +197,7 @@ fn build_initialize_response(
     response
 }
 
+/// Handles ReadShareGroupState.
 pub(crate) fn read(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -264,6 +276,7 @@ fn to_read_result(outcome: PartitionOutcome) -> read_response::PartitionResult<'
     result
 }
 
+/// Handles WriteShareGroupState.
 pub(crate) fn write(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -328,6 +341,7 @@ fn build_write_response(
     response
 }
 
+/// Handles DeleteShareGroupState.
 pub(crate) fn delete(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -383,6 +397,7 @@ pub(super) fn summary_request(tags: &UnknownTags) -> ShareStateRequest {
     }
 }
 
+/// Handles ReadShareGroupStateSummary.
 pub(crate) fn read_summary(
     coordinators: &Coordinators,
     caller: &Caller,

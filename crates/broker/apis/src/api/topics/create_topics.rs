@@ -161,23 +161,9 @@ async fn create_with_defaults(
 
     let result =
         send_to_controller(context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request).await;
-    let results: Vec<_> = match result {
-        Ok(response) => response
-            .topics
-            .iter()
-            .map(|topic| AutoCreateResult {
-                name: topic.name.to_string(),
-                code: ErrorCode::from_code(topic.error_code)
-                    .unwrap_or(ErrorCode::UnknownServerError),
-            })
-            .collect(),
-        Err(error) => names
-            .iter()
-            .map(|name| AutoCreateResult {
-                name: (*name).clone(),
-                code: error.code,
-            })
-            .collect(),
+    let results = match result {
+        Ok(response) => response.topics.iter().map(to_auto_create_result).collect(),
+        Err(error) => failed_results(names, error.code),
     };
 
     wait_for_local_metadata(&results, |name| {
@@ -186,6 +172,23 @@ async fn create_with_defaults(
     .await;
 
     results
+}
+
+fn to_auto_create_result(topic: &CreatableTopicResult<'_>) -> AutoCreateResult {
+    AutoCreateResult {
+        name: topic.name.to_string(),
+        code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
+    }
+}
+
+fn failed_results(names: &[&String], code: ErrorCode) -> Vec<AutoCreateResult> {
+    names
+        .iter()
+        .map(|name| AutoCreateResult {
+            name: (*name).clone(),
+            code,
+        })
+        .collect()
 }
 
 /// Returns the definition of an automatically created topic, with only the settings that the properties file has.

@@ -53,26 +53,8 @@ fn build_reply(
     }
 
     let mut page = ResponsePage::new(broker, request.response_partition_limit);
-    for name in allowed.range(start_topic.to_owned()..) {
-        let first_partition = if name == start_topic {
-            start_partition
-        } else {
-            0
-        };
-        if page.is_full() {
-            page.set_next_cursor(name, first_partition);
-            break;
-        }
-
-        match image.topics().by_name(name) {
-            Some(topic) => page.add_topic(broker, &image, topic, first_partition),
-            None if names_topics => page.add_unknown(name),
-            None => {}
-        }
-        if page.response.next_cursor.is_some() {
-            break;
-        }
-    }
+    let remaining_names = allowed.range(start_topic.to_owned()..);
+    page.fill(broker, &image, request, remaining_names);
 
     let mut response = page.response;
     for topic in &mut response.topics {
@@ -154,6 +136,39 @@ impl ResponsePage {
         Self {
             remaining_partitions: usize::try_from(limit).unwrap_or(1),
             response: DescribeTopicPartitionsResponse::default(),
+        }
+    }
+
+    /// Adds the topics in `names` until the page is full. The topic of the request's cursor starts at its partition.
+    fn fill<'n>(
+        &mut self,
+        broker: &Broker,
+        image: &MetadataImage,
+        request: &DescribeTopicPartitionsRequest<'_>,
+        names: impl Iterator<Item = &'n String>,
+    ) {
+        let names_topics = !request.topics.is_empty();
+
+        for name in names {
+            let first_partition = match &request.cursor {
+                Some(cursor) if cursor.topic_name == name.as_str() => cursor.partition_index,
+                Some(_) | None => 0,
+            };
+            if self.is_full() {
+                self.set_next_cursor(name, first_partition);
+                return;
+            }
+
+            match image.topics().by_name(name) {
+                Some(topic) => self.add_topic(broker, image, topic, first_partition),
+                None if names_topics => self.add_unknown(name),
+                None => {}
+            }
+
+            let ends_inside_topic = self.response.next_cursor.is_some();
+            if ends_inside_topic {
+                return;
+            }
         }
     }
 

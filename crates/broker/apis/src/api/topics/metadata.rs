@@ -102,11 +102,14 @@ fn build_reply(
 
     let may_create =
         request.allow_auto_topic_creation && broker.context.config.auto_create_topics_enable;
+    let reply = TopicsReply {
+        requested,
+        denied,
+        visibility,
+        include_ops,
+    };
     if missing.is_empty() || !may_create {
-        let mut response = build_response(broker, &image, caller, &requested, visibility, &[]);
-        add_authorized_operations(caller, include_ops, &mut response);
-        response.topics.extend(denied);
-        return caller.reply_now(&response);
+        return caller.reply_now(&reply.build(broker, &image, caller, &[]));
     }
 
     let broker = Arc::clone(broker);
@@ -116,12 +119,40 @@ fn build_reply(
         let created = auto_create_topics(&broker, &caller, &missing).await;
 
         let image = broker.context.image();
-        let mut response =
-            build_response(&broker, &image, &caller, &requested, visibility, &created);
-        add_authorized_operations(&caller, include_ops, &mut response);
-        response.topics.extend(denied);
-        caller.encode_delayed(&response)
+        caller.encode_delayed(&reply.build(&broker, &image, &caller, &created))
     }))
+}
+
+/// What the response to an authorized Metadata request must contain.
+struct TopicsReply {
+    requested: RequestedTopics,
+    /// The errors of the topics that the caller may not describe.
+    denied: Vec<MetadataResponseTopic<'static>>,
+    visibility: BrokerVisibility,
+    include_ops: IncludeAuthorizedOps,
+}
+
+impl TopicsReply {
+    /// Builds the response from `image`. `created` has the results of automatic topic creation, if any.
+    fn build(
+        self,
+        broker: &Broker,
+        image: &MetadataImage,
+        caller: &Caller,
+        created: &[AutoCreateResult],
+    ) -> MetadataResponse<'static> {
+        let mut response = build_response(
+            broker,
+            image,
+            caller,
+            &self.requested,
+            self.visibility,
+            created,
+        );
+        add_authorized_operations(caller, self.include_ops, &mut response);
+        response.topics.extend(self.denied);
+        response
+    }
 }
 
 fn is_large_cluster(image: &MetadataImage) -> bool {
@@ -192,31 +223,45 @@ async fn describe_all_topics(
             continue;
         }
 
-        let mut described =
-            topic_metadata(broker, topic, Vec::with_capacity(topic.partition_count()));
-        if include_ops.topics {
-            described.topic_authorized_operations =
-                caller.authorized_operations(Resource::topic(topic.name()));
-        }
-
-        for (index, partition) in topic.partitions_from(0) {
-            described
-                .partitions
-                .push(describe_partition(&image, caller, index, partition));
-
-            let described_count = described.partitions.len();
-            if described_count.is_multiple_of(PARTITIONS_PER_STEP) {
-                budget.yield_if_needed().await;
-            }
-        }
-
+        let described =
+            describe_topic_in_steps(broker, &image, caller, topic, include_ops, &mut budget).await;
         response.topics.push(described);
     }
 
     response
 }
 
+/// Describes one topic with all of its partitions, and yields between groups of partitions if `budget` has run out.
+async fn describe_topic_in_steps(
+    broker: &Broker,
+    image: &MetadataImage,
+    caller: &Caller,
+    topic: &TopicImage,
+    include_ops: IncludeAuthorizedOps,
+    budget: &mut YieldBudget,
+) -> MetadataResponseTopic<'static> {
+    let mut described = topic_metadata(broker, topic, Vec::with_capacity(topic.partition_count()));
+    if include_ops.topics {
+        described.topic_authorized_operations =
+            caller.authorized_operations(Resource::topic(topic.name()));
+    }
+
+    for (index, partition) in topic.partitions_from(0) {
+        described
+            .partitions
+            .push(describe_partition(image, caller, index, partition));
+
+        let described_count = described.partitions.len();
+        if described_count.is_multiple_of(PARTITIONS_PER_STEP) {
+            budget.yield_if_needed().await;
+        }
+    }
+
+    described
+}
+
 /// Whether the client wants its authorized operations on the cluster and on each topic (KIP-430).
+#[derive(Clone, Copy)]
 struct IncludeAuthorizedOps {
     cluster: bool,
     topics: bool,

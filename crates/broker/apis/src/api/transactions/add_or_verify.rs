@@ -109,6 +109,7 @@ async fn send_to_coordinator(
         .map_err(|error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string()))
 }
 
+/// Adds or verifies the partitions on this node's transaction coordinator.
 async fn add_locally(
     coordinators: &Coordinators,
     to_add: &TxnPartitionsToAdd<'_>,
@@ -136,6 +137,7 @@ async fn add_locally(
     }
 }
 
+/// Builds the AddPartitionsToTxn request for another node's transaction coordinator.
 fn build_request(to_add: &TxnPartitionsToAdd<'_>) -> AddPartitionsToTxnRequest<'static> {
     let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for (topic, index) in &to_add.partitions {

@@ -34,6 +34,8 @@ const BATCHED_MIN_VERSION: i16 = 4;
 /// The first version in which brokers add partitions for clients that do not do so themselves.
 const TRANSACTION_V2_MIN_VERSION: i16 = 5;
 
+/// Handles AddPartitionsToTxn. Older versions come from a client and name one transaction, and newer ones come from a
+/// broker and can name several.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,

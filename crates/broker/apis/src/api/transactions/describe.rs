@@ -19,6 +19,7 @@ use txn_coordinator::{
 };
 use types::{ApiError, ErrorCode, ProducerId};
 
+/// Handles DescribeTransactions, with the state or the error of each requested transactional ID.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
@@ -53,6 +54,7 @@ pub(crate) fn handle(
     }))
 }
 
+/// Authorizes the caller, and reads one transaction from its coordinator shard.
 async fn describe_transaction(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -129,32 +131,42 @@ pub(crate) fn handle_list(
 
     let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
-        let mut response = ListTransactionsResponse {
-            unknown_state_filters,
-            ..ListTransactionsResponse::default()
-        };
         let is_listed = |id: &str| {
             let matches_pattern = pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
             matches_pattern
                 && caller.is_authorized(Operation::Describe, Resource::transactional_id(id))
         };
 
-        for shard_reply in shard_replies {
-            match await_shard_list(shard_reply).await {
-                Ok(transactions) => {
-                    let listed = transactions.into_iter().filter(|(id, ..)| is_listed(id));
-                    response.transaction_states.extend(listed.map(listed_state));
-                }
-                Err(error) => response.error_code = error.code.code(),
-            }
-        }
-
-        // The list lacks the transactions of the shard that failed, so return none of it.
-        if response.error_code != ErrorCode::None.code() {
-            response.transaction_states.clear();
-        }
+        let response = ListTransactionsResponse {
+            unknown_state_filters,
+            ..merge_shard_lists(shard_replies, is_listed).await
+        };
         caller.encode_delayed(&response)
     }))
+}
+
+/// Waits for the transactions of all shards, and keeps those whose ID `is_listed`. If a shard fails, the response has
+/// the last error and no transactions, because the list would be incomplete.
+async fn merge_shard_lists(
+    shard_replies: Vec<ShardReply>,
+    is_listed: impl Fn(&str) -> bool,
+) -> ListTransactionsResponse<'static> {
+    let mut response = ListTransactionsResponse::default();
+
+    for shard_reply in shard_replies {
+        match await_shard_list(shard_reply).await {
+            Ok(transactions) => {
+                let listed = transactions.into_iter().filter(|(id, ..)| is_listed(id));
+                response.transaction_states.extend(listed.map(listed_state));
+            }
+            Err(error) => response.error_code = error.code.code(),
+        }
+    }
+
+    if response.error_code != ErrorCode::None.code() {
+        response.transaction_states.clear();
+    }
+    response
 }
 
 fn invalid_pattern_error(reason: &group_coordinator::RegexError) -> ApiError {

@@ -18,6 +18,7 @@ use types::{ApiError, ProducerEpoch, ProducerId};
 /// The first version in which the response tells the producer which epoch to use for its next transaction.
 const EPOCH_BUMP_MIN_VERSION: i16 = 5;
 
+/// Commits or aborts a producer's transaction, and responds with the ID and epoch that it must use next.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,

@@ -19,6 +19,7 @@ const PRODUCER_FENCED_MIN_VERSION: i16 = 4;
 /// The epoch of a newly allocated producer ID.
 const FIRST_EPOCH: ProducerEpoch = ProducerEpoch(0);
 
+/// Responds with a producer ID and epoch, for an idempotent or a transactional producer.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
@@ -117,6 +118,7 @@ fn build_init_operation(id: &str, request: &InitProducerIdRequest<'_>) -> InitPr
     }
 }
 
+/// Initializes a transactional producer on its coordinator shard, and returns its ID and epoch.
 async fn init_producer(
     coordinators: &Coordinators,
     params: &InitProducerIdParams,

@@ -21,6 +21,7 @@ use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 /// How long (ms) to wait for markers to be replicated. After a timeout, the transaction coordinator retries.
 const COMMIT_MS_MAX: i64 = 25_000;
 
+/// Appends the requested markers to this node's partitions. Responds once they are committed, or after a timeout.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,

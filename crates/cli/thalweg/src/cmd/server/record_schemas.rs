@@ -5,6 +5,7 @@
 
 use schema_registry::{ClusterConnectionConfig, SchemaCache};
 use server::{RecordSchemas, RecordValidator};
+use std::error::Error;
 use std::fmt;
 use std::pin::Pin;
 
@@ -28,8 +29,8 @@ impl RecordSchemas for RegisteredSchemas {
         self.0.schema_id_validator(topic, parts)
     }
 
-    fn refresh(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>> {
-        let caught_up = self.0.catch_up();
-        Box::pin(async move { caught_up.await.map_err(|error| error.to_string()) })
+    fn refresh(&self) -> Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>>>> {
+        let catch_up = self.0.catch_up();
+        Box::pin(async move { Ok(catch_up.await?) })
     }
 }

@@ -124,7 +124,8 @@ impl<'a> PartitionReader<'a> {
         }
     }
 
-    /// Reads one partition. `bytes_read` is the size of the records that earlier partitions have contributed.
+    /// Reads one partition. `bytes_read` is the size of the records that earlier partitions have contributed. A
+    /// consumer that has a nearer replica is referred to it instead of getting records.
     pub(super) fn read(
         &self,
         target: &FetchTarget,
@@ -135,26 +136,8 @@ impl<'a> PartitionReader<'a> {
 
         // A follower that has no disk space for this partition requests zero bytes.
         let is_paused = self.plan.follower.is_some() && target.bytes_max == 0;
-        let is_acknowledgement = target.purpose == FetchPurpose::AcknowledgementOnly;
-        let is_over_quota = throttle_delay.is_some_and(|delay| !delay.is_zero());
-        let is_held_back = is_acknowledgement || is_paused || is_over_quota;
-
-        let mut request = self.read_request(target, bytes_read);
-        if is_held_back {
-            request.bytes_max = 0;
-            request.min_one_batch = false;
-        } else if throttle_delay.is_some() {
-            request.bytes_max = request.bytes_max.min(THROTTLED_FETCH_BYTES_MAX);
-        }
-
-        let mut read = partition.read_and_watch(&request, self.watch(target, bytes_read))?;
-
-        // A partition that is held back gains nothing from coming first in the next response.
-        read.has_omitted_records &= !is_held_back;
-        if throttle_delay.is_some() {
-            let throttle = &self.broker.replicas.throttle;
-            throttle.record_bytes(ReplicationRole::Leader, self.now, read.len());
-        }
+        let read =
+            self.read_within_limits(target, partition, bytes_read, is_paused, throttle_delay)?;
 
         if let Some(location) = &self.plan.client_location
             && let Some(nearer) =
@@ -175,6 +158,41 @@ impl<'a> PartitionReader<'a> {
         // A follower that has caught up should join the ISR, and one that has paused should leave it.
         if read.can_join_isr || is_paused {
             self.maybe_propose_isr_change(target, partition);
+        }
+
+        Ok(read)
+    }
+
+    /// Reads as much as the fetch and the replication throttle allow, and charges the throttle. `throttle_delay` is set
+    /// if the partition is throttled. A partition that is held back is read without records, to get its offsets.
+    #[inline]
+    fn read_within_limits(
+        &self,
+        target: &FetchTarget,
+        partition: &Arc<Partition>,
+        bytes_read: usize,
+        is_paused: bool,
+        throttle_delay: Option<Duration>,
+    ) -> Result<ReadOutcome, ApiError> {
+        let is_acknowledgement = target.purpose == FetchPurpose::AcknowledgementOnly;
+        let is_over_quota = throttle_delay.is_some_and(|delay| !delay.is_zero());
+        let is_held_back = is_acknowledgement || is_paused || is_over_quota;
+
+        let mut request = self.read_request(target, bytes_read);
+        if is_held_back {
+            request.bytes_max = 0;
+            request.min_one_batch = false;
+        } else if throttle_delay.is_some() {
+            request.bytes_max = request.bytes_max.min(THROTTLED_FETCH_BYTES_MAX);
+        }
+
+        let mut read = partition.read_and_watch(&request, self.watch(target, bytes_read))?;
+
+        // A partition that is held back gains nothing from coming first in the next response.
+        read.has_omitted_records &= !is_held_back;
+        if throttle_delay.is_some() {
+            let throttle = &self.broker.replicas.throttle;
+            throttle.record_bytes(ReplicationRole::Leader, self.now, read.len());
         }
 
         Ok(read)

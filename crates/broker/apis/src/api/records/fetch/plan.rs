@@ -174,19 +174,15 @@ impl FetchPlan {
 
         // A consumer in a known rack is redirected once a nearer replica can serve it, which no partition reports.
         let may_skip_idle_partitions = is_consumer && client_location.is_none();
-        let remembered = match connection {
-            Some(connection) if may_skip_idle_partitions => sessions::start_remembered_fetch(
-                connection,
-                version,
-                request.session_id,
-                &session_request,
-            ),
-            _ => None,
-        };
-        let (session, to_read) = match remembered {
-            Some(started) => started,
-            None => start_session_fetch(broker, request.session_id, is_replica, session_request)?,
-        };
+        let connection = connection.filter(|_| may_skip_idle_partitions);
+        let (session, to_read) = start_fetch(
+            broker,
+            connection,
+            version,
+            request.session_id,
+            is_replica,
+            session_request,
+        )?;
 
         let targets = to_read.into_iter().map(|partition| {
             let topic = &partition.key.topic;
@@ -282,6 +278,25 @@ fn build_session_request(
     }
 }
 
+/// Continues the last fetch that `connection` remembers, if possible, and otherwise the fetch session `id`. Returns
+/// the partitions to read.
+fn start_fetch(
+    broker: &Broker,
+    connection: Option<&mut Session>,
+    version: i16,
+    id: i32,
+    is_replica: bool,
+    request: SessionRequest,
+) -> Result<(SessionUse, Vec<PartitionToRead>), ErrorCode> {
+    if let Some(connection) = connection
+        && let Some(started) = sessions::start_remembered_fetch(connection, version, id, &request)
+    {
+        return Ok(started);
+    }
+
+    start_session_fetch(broker, id, is_replica, request)
+}
+
 /// Applies a request to the session `id`, and returns the partitions to read.
 fn start_session_fetch(
     broker: &Broker,
@@ -320,6 +335,7 @@ fn start_session_fetch(
     Ok((session, to_read))
 }
 
+/// Lists the request's partitions in the form in which a fetch session stores them.
 fn requested_partitions(
     request: &FetchRequest<'_>,
     version: i16,
@@ -395,6 +411,7 @@ impl<'a> TopicReadAuthorizer<'a> {
         }
     }
 
+    /// Checks that the caller may read `topic`. Consecutive partitions of a topic share one decision.
     fn check(&mut self, topic: &SessionTopic) -> Result<(), ApiError> {
         if !self.caller.has_authorizer() {
             return Ok(());
@@ -438,6 +455,7 @@ fn find_partition(broker: &Broker, key: &PartitionKey) -> Result<Arc<Partition>,
     }
 }
 
+/// Looks up a partition to read. If it is not `allowed` or not hosted here, the target holds that error.
 fn resolve_target(
     broker: &Broker,
     allowed: Result<(), ApiError>,

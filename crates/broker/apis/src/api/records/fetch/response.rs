@@ -38,6 +38,7 @@ const STORAGE_ERROR_MIN_VERSION: i16 = 6;
 /// The result of reading one partition.
 type PartitionRead<'a> = (&'a FetchTarget, Result<ReadOutcome, ApiError>);
 
+/// Encodes the response from the outcomes of `attempt`, and records in the fetch session what it contains.
 pub(super) fn encode(
     broker: &Broker,
     caller: &Caller,
@@ -77,6 +78,7 @@ struct ResponseBuilder<'a> {
 }
 
 impl<'a> ResponseBuilder<'a> {
+    /// Starts an empty response. A full fetch from a Thalweg follower is told which extensions this leader supports.
     fn new(broker: &'a Broker, caller: &'a Caller, plan: &'a FetchPlan) -> Self {
         let mut response = FetchResponse {
             session_id: plan.session.id(),
@@ -270,6 +272,7 @@ fn node_endpoints(
         .collect()
 }
 
+/// Returns what a fetch session needs to know about one partition's part of the response.
 fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionResponseSummary {
     match outcome {
         Ok(read) => PartitionResponseSummary {

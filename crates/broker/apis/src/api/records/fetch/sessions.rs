@@ -239,6 +239,17 @@ pub(super) fn start_fetch(
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
 
+    start_incremental_fetch(sessions, context, id, client, request)
+}
+
+/// Applies a request to the existing session `id`. Closes the session if the request leaves it without partitions.
+fn start_incremental_fetch(
+    sessions: &FetchSessions,
+    context: &NodeContext,
+    id: i32,
+    client: FetchClient,
+    request: SessionRequest,
+) -> Result<StartedFetch, ErrorCode> {
     let now = context.clock.monotonic();
     let shared = sessions.0.lock().get(now, id).cloned();
     let shared = shared.ok_or(ErrorCode::FetchSessionIdNotFound)?;

@@ -95,6 +95,7 @@ fn start_remote_reads(
     reads
 }
 
+/// Starts to read up to `bytes_max` bytes of one partition from tiered storage, below the offset `visible_end`.
 fn start_remote_fetch(
     broker: &Broker,
     plan: &FetchPlan,

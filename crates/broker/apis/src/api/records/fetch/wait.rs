@@ -36,7 +36,8 @@ pub(super) fn read_or_wait(
     }
 
     let started = broker.context.clock.monotonic();
-    let attempt = FetchAttempt::run(broker, &plan, Vec::new(), &[]);
+    let previous_outcomes = Vec::new();
+    let attempt = FetchAttempt::run(broker, &plan, previous_outcomes, &[]);
     if !attempt.can_complete(&plan) || attempt.is_tiered {
         return respond_later(broker, caller, plan, attempt, started);
     }

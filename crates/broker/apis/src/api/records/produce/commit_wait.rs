@@ -137,6 +137,7 @@ impl CommitWait {
 
 /// Divides the wait into phases. This also happens if the client disconnects meanwhile.
 impl Drop for CommitWait {
+    /// Advances the request's trace past the sync phase, unless a batch is still waiting for its sync.
     fn drop(&mut self) {
         let failed = self.failed.iter().map(|(ack, _)| ack);
         let mut uncommitted = self.open.iter().chain(failed);

@@ -132,6 +132,7 @@ fn validate_records(
     let record_bytes_max = partition.max_decompressed_bytes();
     // Unreadable records are rejected later, by batch validation.
     let read = batch.for_each_record(&mut caller.validation_buffers(), record_bytes_max, visit);
+
     if read.is_ok() && *bytes_left == 0 {
         let message =
             "the request has too much record data for schema validation; send smaller requests"
@@ -143,6 +144,15 @@ fn validate_records(
         });
     }
 
+    invalid_records_rejection(batch, partition, record_errors)
+}
+
+/// Returns the rejection for the index and reason of each invalid record in `batch`, or `None` if there are none.
+fn invalid_records_rejection(
+    batch: &BatchView<'_>,
+    partition: &Partition,
+    record_errors: Vec<(u32, String)>,
+) -> Option<BatchRejection> {
     let (_, first_reason) = record_errors.first()?;
 
     // Do not report a schema error for a batch with a bad checksum. Batch validation then reports it as corrupt, which

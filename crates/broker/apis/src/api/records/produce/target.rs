@@ -66,6 +66,7 @@ impl From<record::BatchRejection> for ProduceError {
 }
 
 impl ProduceError {
+    /// Converts the error to the entry of partition `index` in a response of this `version`.
     pub(super) fn into_response(
         self,
         index: i32,

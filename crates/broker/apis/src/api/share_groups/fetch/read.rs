@@ -139,6 +139,23 @@ pub(super) struct RecordAcquirer<'a> {
     required_remote_read: Cell<Option<(TopicIdPartition, i64)>>,
 }
 
+/// The size limit of one read of a partition.
+#[derive(Clone, Copy)]
+struct ReadLimit {
+    bytes_max: usize,
+    /// Whether the first batch is read even if it exceeds `bytes_max`.
+    min_one_batch: bool,
+}
+
+/// The result of one read of a partition.
+enum ReadResult {
+    Acquired(AcquiredBatches),
+    /// No records can be acquired now.
+    Nothing,
+    /// The range yielded nothing, as after a deletion or an aborted transaction, but a later range may.
+    ReadAgain,
+}
+
 /// A batch and its position relative to the start of its source.
 struct LocatedBatch {
     batch: LogBatch,
@@ -175,14 +192,9 @@ impl<'a> RecordAcquirer<'a> {
         let must_wait =
             !is_expired && plan.bytes_min > 1 && self.acquirable_bytes() < plan.bytes_min;
         if must_wait {
-            let outcomes = plan
-                .targets
-                .iter()
-                .map(|target| match &target.share_partition {
-                    Ok(_) => Ok(None),
-                    Err(error) => Err(error.clone()),
-                });
-            attempt.outcomes.extend(outcomes);
+            attempt
+                .outcomes
+                .extend(plan.targets.iter().map(outcome_without_records));
             return attempt;
         }
 
@@ -292,51 +304,67 @@ impl<'a> RecordAcquirer<'a> {
             return Ok(None);
         }
 
-        // Read again if the records were deleted, or if the range yields nothing, as after an aborted transaction.
+        // The response's first batch is returned even if it exceeds the limit, so that the member never gets stuck.
+        let limit = ReadLimit {
+            bytes_max: bytes_left,
+            min_one_batch: bytes_acquired == 0,
+        };
+
         for _ in 0..MAX_READS_PER_PARTITION {
-            let Some((from, to)) = self.acquirable_range(share_partition, request)? else {
-                return Ok(None);
-            };
-
-            // The response's first batch is returned even if it exceeds the limit, so that the member never gets stuck.
-            let min_one_batch = bytes_acquired == 0;
-            let read = match self.read(share_partition, from, bytes_left, min_one_batch) {
-                Ok(read) => read,
-                Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
-                    let has_advanced = self.advance_to_log_start(share_partition, from)?;
-                    if has_advanced {
-                        continue;
-                    }
-                    return Ok(None);
-                }
-                Err(error) => return Err(error),
-            };
-
-            let Some((source, aborted)) =
-                self.load_batch_source(target.topic_partition, from, read)?
-            else {
-                return Ok(None);
-            };
-            let batches = scan_batches(&source, to, &aborted)?;
-            if batches.is_empty() {
-                return Ok(None);
-            }
-
-            let acquired =
-                self.acquire_batches(share_partition, request, from, &source, &batches)?;
-            if !acquired.is_empty() {
-                let source = trim_to_acquired(&source, &batches, &acquired);
-                return Ok(Some(AcquiredBatches { source, acquired }));
-            }
-
-            // Another member acquired the records first, or none were available.
-            let next_range = self.acquirable_range(share_partition, request)?;
-            if next_range.is_none() || next_range == Some((from, to)) {
-                return Ok(None);
+            match self.read_and_acquire(target.topic_partition, share_partition, request, limit)? {
+                ReadResult::Acquired(batches) => return Ok(Some(batches)),
+                ReadResult::Nothing => break,
+                ReadResult::ReadAgain => {}
             }
         }
 
         Ok(None)
+    }
+
+    /// Reads the partition's next acquirable range once, and acquires the available records in it.
+    fn read_and_acquire(
+        &self,
+        tp: TopicIdPartition,
+        share_partition: &HostedSharePartition,
+        request: &AcquireRequest,
+        limit: ReadLimit,
+    ) -> Result<ReadResult, ApiError> {
+        let Some((from, to)) = self.acquirable_range(share_partition, request)? else {
+            return Ok(ReadResult::Nothing);
+        };
+
+        let read = match self.read(share_partition, from, limit.bytes_max, limit.min_one_batch) {
+            Ok(read) => read,
+            Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
+                let has_advanced = self.advance_to_log_start(share_partition, from)?;
+                return Ok(if has_advanced {
+                    ReadResult::ReadAgain
+                } else {
+                    ReadResult::Nothing
+                });
+            }
+            Err(error) => return Err(error),
+        };
+
+        let Some((source, aborted)) = self.load_batch_source(tp, from, read)? else {
+            return Ok(ReadResult::Nothing);
+        };
+        let batches = scan_batches(&source, to, &aborted)?;
+        if batches.is_empty() {
+            return Ok(ReadResult::Nothing);
+        }
+
+        let acquired = self.acquire_batches(share_partition, request, from, &source, &batches)?;
+        if !acquired.is_empty() {
+            let source = trim_to_acquired(&source, &batches, &acquired);
+            return Ok(ReadResult::Acquired(AcquiredBatches { source, acquired }));
+        }
+
+        // Another member acquired the records first, or none were available.
+        match self.acquirable_range(share_partition, request)? {
+            Some(next_range) if next_range != (from, to) => Ok(ReadResult::ReadAgain),
+            Some(_) | None => Ok(ReadResult::Nothing),
+        }
     }
 
     /// Acquires the available records in `batches`, which were read starting at offset `from`.
@@ -437,35 +465,58 @@ impl<'a> RecordAcquirer<'a> {
     }
 }
 
+/// Returns the outcome for a partition that is not read.
+fn outcome_without_records(target: &ShareFetchTarget) -> Result<Option<AcquiredBatches>, ApiError> {
+    match &target.share_partition {
+        Ok(_) => Ok(None),
+        Err(error) => Err(error.clone()),
+    }
+}
+
+/// Reads batch headers from a source in increasing order. One read covers the headers of many small batches.
+struct HeaderReader<'a> {
+    source: &'a BatchSource,
+    /// The bytes of the source from `window_start` on.
+    window: Vec<u8>,
+    window_start: usize,
+}
+
+impl HeaderReader<'_> {
+    /// Returns the header at `position`, or `None` unless a complete batch starts there.
+    fn complete_batch_at(&mut self, position: usize) -> Result<Option<BatchHeader>, ApiError> {
+        let bytes_left = self.source.len() - position;
+        if bytes_left < BATCH_OVERHEAD {
+            return Ok(None);
+        }
+
+        let window_end = self.window_start + self.window.len();
+        if position + BATCH_OVERHEAD > window_end {
+            self.window.resize(HEADER_SCAN_BYTES.min(bytes_left), 0);
+            let bytes_read = self.source.read_at(position, &mut self.window)?;
+            self.window.truncate(bytes_read);
+            self.window_start = position;
+        }
+
+        let header = BatchHeader::parse(&self.window[position - self.window_start..]).ok();
+        Ok(header.filter(|header| header.size <= bytes_left))
+    }
+}
+
 /// Scans the batch headers in `source`, and returns the complete batches up to the one that contains offset `to`.
 fn scan_batches(
     source: &BatchSource,
     to: i64,
     aborted: &[TxnEntry],
 ) -> Result<Vec<LocatedBatch>, ApiError> {
+    let mut headers = HeaderReader {
+        source,
+        window: Vec::new(),
+        window_start: 0,
+    };
     let mut batches = Vec::new();
     let mut position = 0;
 
-    // The window holds the bytes from `window_start` on, so that one read covers the headers of many small batches.
-    let mut window = Vec::new();
-    let mut window_start = 0;
-
-    while position + BATCH_OVERHEAD <= source.len() {
-        let is_header_in_window = position + BATCH_OVERHEAD <= window_start + window.len();
-        if !is_header_in_window {
-            window.resize(HEADER_SCAN_BYTES.min(source.len() - position), 0);
-            let bytes_read = source.read_at(position, &mut window)?;
-            window.truncate(bytes_read);
-            window_start = position;
-        }
-
-        let Ok(header) = BatchHeader::parse(&window[position - window_start..]) else {
-            break;
-        };
-        if position + header.size > source.len() {
-            break;
-        }
-
+    while let Some(header) = headers.complete_batch_at(position)? {
         let batch = to_log_batch(&header, aborted);
         batches.push(LocatedBatch {
             batch,

@@ -150,7 +150,25 @@ fn set_records(
 ) -> Result<(), ProtocolError> {
     let AcquiredBatches { source, acquired } = batches;
 
-    data.records = match source {
+    data.records = to_records(source, files)?;
+
+    let acquired = acquired.into_iter().map(|range| AcquiredRecords {
+        first_offset: range.first_offset,
+        last_offset: range.last_offset,
+        delivery_count: range.count,
+        ..AcquiredRecords::default()
+    });
+    data.acquired_records = acquired.collect();
+
+    Ok(())
+}
+
+/// Copies a small slice of a local segment into the response. Adds any other source to `files`, to be sent from there.
+fn to_records(
+    source: BatchSource,
+    files: &mut Vec<FileRange>,
+) -> Result<Records<'static>, ProtocolError> {
+    let records = match source {
         BatchSource::Local(slice) if slice.len > MAX_INLINE_RECORD_BYTES => {
             let file = Arc::new(SegmentFile {
                 file: slice.file,
@@ -181,15 +199,7 @@ fn set_records(
         }
     };
 
-    let acquired = acquired.into_iter().map(|range| AcquiredRecords {
-        first_offset: range.first_offset,
-        last_offset: range.last_offset,
-        delivery_count: range.count,
-        ..AcquiredRecords::default()
-    });
-    data.acquired_records = acquired.collect();
-
-    Ok(())
+    Ok(records)
 }
 
 /// Sets a partition's error. If it refers the client to another leader, adds that node to `leaders`.

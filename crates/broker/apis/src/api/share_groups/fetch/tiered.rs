@@ -69,6 +69,7 @@ async fn read_with_timeout(
     }
 }
 
+/// Starts to read one of the plan's partitions from tiered storage, at `fetch_offset`.
 fn start_remote_fetch(
     broker: &Broker,
     plan: &ShareFetchPlan,

@@ -58,16 +58,7 @@ pub(super) async fn fetch_latest_offsets(
     add_local_offsets(manager, timers, local_partitions, &mut latest_offsets).await;
 
     for (leader, partitions) in by_other_leader {
-        let listed = list_leader_offsets(manager, leader, &partitions, &mut latest_offsets).await;
-        if let Err(error) = listed {
-            tracing::warn!(%leader, %error, "share group lag is unknown: no response from the partition leader");
-        }
-
-        for (tp, _) in partitions {
-            latest_offsets
-                .entry(tp)
-                .or_insert(Err(ErrorCode::NetworkException));
-        }
+        add_remote_offsets(manager, leader, &partitions, &mut latest_offsets).await;
     }
 
     latest_offsets
@@ -104,6 +95,25 @@ async fn add_local_offsets(
     }
 }
 
+/// Adds the latest offsets of another leader's partitions. Those that it does not report get NETWORK_EXCEPTION.
+async fn add_remote_offsets(
+    manager: &ReplicaManager,
+    leader: NodeId,
+    partitions: &[(TopicIdPartition, &str)],
+    latest_offsets: &mut LatestOffsets,
+) {
+    let listed = list_leader_offsets(manager, leader, partitions, latest_offsets).await;
+    if let Err(error) = listed {
+        tracing::warn!(%leader, %error, "share group lag is unknown: no response from the partition leader");
+    }
+
+    for &(tp, _) in partitions {
+        latest_offsets
+            .entry(tp)
+            .or_insert(Err(ErrorCode::NetworkException));
+    }
+}
+
 /// Asks another leader for the latest offsets of its partitions, and adds them to `latest_offsets`.
 async fn list_leader_offsets(
     manager: &ReplicaManager,
@@ -132,6 +142,7 @@ async fn list_leader_offsets(
     result.await
 }
 
+/// Builds a request for the latest offset of each partition, which is given with the name of its topic.
 fn build_request<'a>(topic_partitions: &[(TopicIdPartition, &'a str)]) -> ListOffsetsRequest<'a> {
     let mut by_topic: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for &(tp, name) in topic_partitions {
