@@ -1,34 +1,12 @@
 //! Names the topics that have records in the bucket, and that a restore leaves there.
 
-use super::{BackupSource, RestorePlan};
+use super::RestorePlan;
+use super::options::BackupSource;
+use super::unrestored::UnrestoredTopic;
 use crate::error::BackupError;
 use backup::{Backup, BackupName, StoredTopic};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
-
-/// A topic that has records in the bucket, and is not restored. Its objects are never deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnrestoredTopic {
-    /// The name that the topic had.
-    pub name: String,
-    /// The ID that the topic had.
-    pub id: Uuid,
-    /// The size of its records in the bucket.
-    pub bytes: u64,
-    /// The latest backup that has the topic. `None` if only its segments are left.
-    pub backup_id: Option<Uuid>,
-}
-
-impl From<&StoredTopic> for UnrestoredTopic {
-    fn from(topic: &StoredTopic) -> UnrestoredTopic {
-        UnrestoredTopic {
-            name: topic.name.clone(),
-            id: topic.id,
-            bytes: topic.bytes,
-            backup_id: None,
-        }
-    }
-}
 
 impl RestorePlan {
     /// Lists the topics that have segments under the prefix of the backup, other than the new cluster's own.

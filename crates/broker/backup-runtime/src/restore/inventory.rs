@@ -1,6 +1,7 @@
 //! Finds the records of each partition in the object store.
 
-use super::{BackupSource, MAX_CONCURRENCY, RestorePlan};
+use super::options::BackupSource;
+use super::{MAX_CONCURRENCY, RestorePlan};
 use crate::error::BackupError;
 use backup::{Coverage, PartitionBackup, RecoveredLog, SCHEMAS_TOPIC, TopicBackup};
 use futures_util::{StreamExt, TryStreamExt, stream};

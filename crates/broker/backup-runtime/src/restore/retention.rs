@@ -1,6 +1,7 @@
 //! Plans the configs that keep the new cluster from deleting or rejecting what is restored.
 
-use super::{ExpiredRecords, RestorePlan};
+use super::RestorePlan;
+use super::options::ExpiredRecords;
 use crate::error::BackupError;
 use backup::{Configs, Expiry, RETENTION_CONFIGS, RecoveredLog, TopicBackup};
 use client::ConfigResource;

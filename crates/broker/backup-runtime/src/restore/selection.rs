@@ -1,6 +1,7 @@
 //! Plans the restore of selected topics, and checks that it harms nothing in the running cluster.
 
-use super::{BackupSource, RestorePlan, TopicSelection, UnrestoredTopic};
+use super::options::{BackupSource, TopicSelection};
+use super::{RestorePlan, UnrestoredTopic};
 use crate::error::BackupError;
 use backup::{AclBackup, StoredTopic};
 use client::acl::AclFilter;

@@ -1,6 +1,6 @@
 //! Selects the backup to restore, and checks that its cluster has stopped before a takeover.
 
-use super::{BackupSource, RestoreOptions, TopicSelection};
+use super::options::{BackupSource, RestoreOptions, TopicSelection};
 use crate::error::BackupError;
 use crate::store::BackupStore;
 use backup::{Backup, BackupName, Heartbeat, InstanceId};
