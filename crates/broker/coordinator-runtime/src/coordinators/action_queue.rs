@@ -1,7 +1,8 @@
 //! The queue of actions that coordinator shards request once their records are committed to the log. The coordinator
 //! thread executes these actions.
 
-use super::{CoordinatorStateMachine, CoordinatorWaker};
+use super::CoordinatorWaker;
+use super::state_machine::CoordinatorStateMachine;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;

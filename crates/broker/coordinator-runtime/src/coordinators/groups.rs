@@ -1,6 +1,7 @@
 //! The group coordinator: [`group_coordinator::GroupShardState`] on `__consumer_offsets`.
 
-use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
+use super::state_machine::CoordinatorStateMachine;
+use super::{Coordinator, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::{Key, NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};
@@ -10,11 +11,10 @@ use group_coordinator::settings::{
 use group_coordinator::{GroupCounts, GroupShardState, Record, Settings};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
+use partition::PartitionRegistry;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, HardLimit, Metrics};
 use types::{Clock, SeededRng, Uuid};
-
-use partition::PartitionRegistry;
 
 impl CoordinatorStateMachine for GroupShardState {
     const TOPIC: &'static str = "__consumer_offsets";

@@ -4,7 +4,8 @@
 mod pending_high_watermark;
 
 use super::load::ReplayError;
-use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
+use super::state_machine::{CoordinatorStateMachine, ReplyReceiver};
+use super::{PostCommitQueue, load};
 use crate::deadline::AtomicDeadline;
 use coordinator_core::{
     BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine,

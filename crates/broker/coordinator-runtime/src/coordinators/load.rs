@@ -1,6 +1,6 @@
 //! Rebuilds a coordinator shard's state by replaying the log of its internal topic partition.
 
-use super::CoordinatorStateMachine;
+use super::state_machine::CoordinatorStateMachine;
 use crate::error::InternalTopicError;
 use coordinator_core::{RecordOrigin, Shard, TransactionOutcome};
 use partition::partition::Partition;

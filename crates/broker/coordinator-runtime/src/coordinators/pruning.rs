@@ -1,7 +1,7 @@
 //! Prunes the share coordinator's logs, which are not compacted. Each coordinator shard periodically appends a full
 //! copy of its state to its log. Once that copy is committed, the records before it are deleted.
 
-use super::{CoordinatorStateMachine, ReplyReceiver};
+use super::state_machine::{CoordinatorStateMachine, ReplyReceiver};
 use crate::Coordinators;
 use parking_lot::Mutex;
 use share_coordinator::ShareStates;

@@ -1,6 +1,7 @@
 //! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
-use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
+use super::state_machine::CoordinatorStateMachine;
+use super::{Coordinator, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::{NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};

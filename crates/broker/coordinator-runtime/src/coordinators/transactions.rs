@@ -1,6 +1,7 @@
 //! The transaction coordinator: [`txn_coordinator::TransactionShardState`] on `__transaction_state`.
 
-use super::{Coordinator, CoordinatorStateMachine, CoordinatorWaker};
+use super::state_machine::CoordinatorStateMachine;
+use super::{Coordinator, CoordinatorWaker};
 use crate::error::InternalTopicError;
 use config::{NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};

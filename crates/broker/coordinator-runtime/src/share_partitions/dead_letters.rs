@@ -5,6 +5,7 @@
 //! Each write is authorized as the user who configured the dead-letter topic. If this broker leads the destination
 //! partition, it appends directly, because a standalone node has no credentials with which to connect to itself.
 
+use super::settings::DeadLetterTarget;
 use super::{HostedSharePartition, persister};
 use crate::Coordinators;
 use authorizer::{Action, Operation, Principal, Resource};
@@ -49,14 +50,6 @@ const READ_BYTES: usize = 1 << 20;
 types::message_error! {
     /// The user who configured a dead-letter topic is not allowed to use it.
     struct NotAuthorized
-}
-
-/// A group's dead-letter topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DeadLetterTarget {
-    pub topic: Arc<str>,
-    /// Whether dead-letter records include the original key and value.
-    pub(crate) copies_payload: bool,
 }
 
 struct PendingDeadLetter {

@@ -1,11 +1,11 @@
 //! The share group settings that a partition leader applies. A value set on the group is clamped to the broker's
 //! minimum and maximum. If the group sets no value, the broker's default applies.
 
-use super::dead_letters::DeadLetterTarget;
 use config::{Key, NodeConfig, keys};
 use metadata::MetadataImage;
 use partition::partition::Isolation;
 use share_coordinator::SharePartitionConfig;
+use std::sync::Arc;
 
 /// The config resource type for groups.
 pub(super) const GROUP_CONFIGS: i8 = 32;
@@ -171,4 +171,12 @@ impl ShareGroupDefaults {
             dead_letter_target: None,
         }
     }
+}
+
+/// A group's dead-letter topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterTarget {
+    pub topic: Arc<str>,
+    /// Whether dead-letter records include the original key and value.
+    pub(crate) copies_payload: bool,
 }

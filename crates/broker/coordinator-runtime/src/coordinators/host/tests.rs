@@ -1,7 +1,8 @@
 //! Tests for `ShardRuntime`: requests during loading, log read and write failures, and metrics.
 
 use super::ShardRuntime;
-use crate::coordinators::{CoordinatorWaker, PostCommitQueue, ReplyReceiver};
+use crate::coordinators::state_machine::ReplyReceiver;
+use crate::coordinators::{CoordinatorWaker, PostCommitQueue};
 use coordinator_core::{CurrentTime, Effects};
 use group_coordinator::{GroupShardState, Reply, RequestContext, Settings};
 use log_dirs::Committer;
