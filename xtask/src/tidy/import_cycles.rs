@@ -13,7 +13,6 @@ const ROOT: &str = "the crate root";
 /// The crates whose root defines a type that holds the state of modules which also implement its methods. Only cycles
 /// that do not pass through the root are reported for them. Do not add to this list.
 const CRATES_WITH_ROOT_CYCLES: &[&str] = &[
-    "crates/broker/apis",
     "crates/broker/coordinator-runtime",
     "crates/broker/mirror-runtime",
     "crates/broker/partition",

@@ -10,6 +10,7 @@ pub(crate) mod envelope_codec;
 mod error_responses;
 mod forwarding;
 pub(crate) mod groups;
+pub mod liveness;
 pub(crate) mod nodes;
 pub(crate) mod records;
 pub mod service;
@@ -17,6 +18,7 @@ pub(crate) mod share_groups;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 
+pub use crate::request::fetch_sessions::FetchSessions;
+pub use crate::request::follower_fetches::DelayedFollowerFetches;
 pub use dispatch::supported_apis;
 pub(crate) use dispatch::{is_enabled_on_listener, supported_versions};
-pub use records::fetch::{DelayedFollowerFetches, FetchSessions};

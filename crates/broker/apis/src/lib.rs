@@ -8,7 +8,6 @@ pub mod authentication;
 pub mod request;
 
 use crate::request::broker_watches::BrokerWatches;
-use api::records::fetch::{DelayedFollowerFetches, FetchSessions};
 use authentication::Authentication;
 use coordinator_runtime::Coordinators;
 use mirror_runtime::MirrorManager;
@@ -19,6 +18,8 @@ use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::ReplicaFetcherManager;
 use request::authorization::Authorization;
 use request::client_telemetry::ClientTelemetryStore;
+use request::fetch_sessions::FetchSessions;
+use request::follower_fetches::DelayedFollowerFetches;
 use request::recently_fenced::RecentlyFencedBrokers;
 use request::sample_history::SampleHistory;
 use request::schemas::RecordSchemas;

@@ -14,7 +14,7 @@
 //!
 //! A fetch may wait at the leader for up to `replica.fetch.wait.max.ms`. If another partition needs fetching in the
 //! meantime, the fetcher sends an empty Fetch, called a nudge, which makes the leader respond immediately. See
-//! `crates/broker/apis/src/api/records/fetch/followers.rs`.
+//! `crates/broker/apis/src/request/follower_fetches.rs`.
 //!
 //! A partition whose records do not fit on the disk is paused, while the others continue. A paused partition is fetched
 //! once per [`DISK_FULL_BACKOFF`] with a limit of zero bytes. The follower thereby still learns the leader's log start

@@ -32,7 +32,7 @@ use crate::node::lifecycle::{HEARTBEAT_VERSION, RegistrationRequests};
 use crate::node::metrics_http::MonitoredNode;
 use crate::node::on_demand_threads::join_thread;
 use apis::Broker;
-use apis::request::liveness;
+use apis::api::liveness;
 use apis::request::schemas::RecordSchemas;
 use build::{BoundListeners, build_node};
 use config::{NodeConfig, keys};

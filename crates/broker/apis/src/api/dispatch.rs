@@ -6,7 +6,7 @@
 use crate::api::cluster::api_versions::unsupported_version_reply;
 use crate::api::component::Component;
 use crate::api::error_responses;
-use crate::authentication::sasl;
+use crate::authentication::sasl::{self, SaslNode};
 use crate::request::caller::Caller;
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
@@ -91,6 +91,20 @@ impl<'b> Call<'_, 'b> {
         ))
     }
 
+    /// Calls a handler of the connection's SASL exchange. Rejects a forwarded request.
+    fn lend_to_sasl<T>(
+        self,
+        handle: impl FnOnce(SaslNode<'_>, &Caller, &mut ConnectionContext<Session>, &T) -> Reply,
+    ) -> Result<Reply, Reply>
+    where
+        T: Request + Decode<'b>,
+        T::Response<'static>: Response,
+    {
+        self.lend_with_connection_to(|broker: &Broker, caller, connection, request| {
+            handle(sasl_node(broker), caller, connection, request)
+        })
+    }
+
     /// Calls a handler that also needs to know the client's software. Rejects a forwarded request.
     fn lend_with_software_to<T>(
         self,
@@ -166,7 +180,7 @@ pub(crate) fn handle_request(
     if let Some(sasl_state) = cx.session.sasl()
         && sasl_state.expects_raw_token()
     {
-        return sasl::handle_raw_token(broker, cx, bytes);
+        return sasl::handle_raw_token(sasl_node(broker), cx, bytes);
     }
 
     let mut reader = Reader::new(bytes);
@@ -391,6 +405,13 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
     Some(operation)
 }
 
+fn sasl_node(broker: &Broker) -> SaslNode<'_> {
+    SaslNode {
+        authentication: &broker.authentication,
+        context: &broker.context,
+    }
+}
+
 /// Returns the request's connection. Fails for a forwarded request, which has none.
 fn require_connection<'a>(
     cx: OptionalConnection<'a>,
@@ -480,8 +501,8 @@ fn security_api_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::DescribeAcls => |call| call.lend_to(acls::describe),
         ApiKey::CreateAcls => |call| call.pass_to(acls::create),
         ApiKey::DeleteAcls => |call| call.pass_to(acls::delete),
-        ApiKey::SaslHandshake => |call| call.lend_with_connection_to(sasl::handle_handshake),
-        ApiKey::SaslAuthenticate => |call| call.lend_with_connection_to(sasl::handle_authenticate),
+        ApiKey::SaslHandshake => |call| call.lend_to_sasl(sasl::handle_handshake),
+        ApiKey::SaslAuthenticate => |call| call.lend_to_sasl(sasl::handle_authenticate),
         ApiKey::DescribeUserScramCredentials => handle_describe_scram,
         ApiKey::AlterUserScramCredentials => |call| call.pass_to(scram::alter),
         ApiKey::CreateDelegationToken => |call| call.pass_to(tokens::create),

@@ -3,8 +3,7 @@
 //! Any failure closes the connection. On an authenticated connection, the same two requests re-authenticate it
 //! (KIP-368) as the same user.
 
-use super::KnownUsers;
-use crate::Broker;
+use super::{Authentication, KnownUsers};
 use crate::request::caller::Caller;
 use crate::request::identity::AuthenticationMethod;
 use crate::request::reply_to::ReplyTo;
@@ -13,6 +12,7 @@ use crate::request::session::Session;
 use auth::{AuthenticatedClient, AuthenticationFailure, Mechanism, SaslServer, SaslStepResult};
 use blocking_calls::BlockingCalls;
 use network::{ConnectionContext, OutgoingResponse, Reply};
+use node_context::NodeContext;
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
@@ -28,6 +28,13 @@ use types::{ErrorCode, MonotonicTime};
 const QUEUED_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 static PASSWORD_CHECKS: BlockingCalls = BlockingCalls::new("password-check");
+
+/// The parts of a node that a SASL exchange needs.
+#[derive(Clone, Copy)]
+pub(crate) struct SaslNode<'a> {
+    pub(crate) authentication: &'a Arc<Authentication>,
+    pub(crate) context: &'a NodeContext,
+}
 
 /// The response to a SASL token.
 struct TokenResponse {
@@ -57,12 +64,12 @@ enum Framing {
 
 /// Handles SaslHandshake, in which the client chooses a mechanism.
 pub(crate) fn handle_handshake(
-    broker: &Broker,
+    node: SaslNode<'_>,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     request: &SaslHandshakeRequest<'_>,
 ) -> Reply {
-    let mechanisms: Vec<Mechanism> = broker.authentication.mechanisms(&cx.peer.listener);
+    let mechanisms: Vec<Mechanism> = node.authentication.mechanisms(&cx.peer.listener);
     let response = |code| handshake_response(&mechanisms, code);
 
     let Some(sasl) = cx.session.sasl() else {
@@ -104,7 +111,7 @@ fn handshake_response(enabled: &[Mechanism], code: ErrorCode) -> SaslHandshakeRe
 
 /// Handles SaslAuthenticate, which carries the mechanism's next token.
 pub(crate) fn handle_authenticate(
-    broker: &Arc<Broker>,
+    node: SaslNode<'_>,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     request: &SaslAuthenticateRequest<'_>,
@@ -123,7 +130,7 @@ pub(crate) fn handle_authenticate(
     }
 
     handle_token(
-        broker,
+        node,
         caller,
         cx,
         &request.auth_bytes,
@@ -133,7 +140,7 @@ pub(crate) fn handle_authenticate(
 
 /// Handles a raw SASL token without Kafka request framing. The response is raw too.
 pub(crate) fn handle_raw_token(
-    broker: &Arc<Broker>,
+    node: SaslNode<'_>,
     cx: &mut ConnectionContext<Session>,
     message: &[u8],
 ) -> Reply {
@@ -143,23 +150,23 @@ pub(crate) fn handle_raw_token(
         correlation_id: 0,
     };
     let caller = cx.session.caller_for_request(None, to);
-    handle_token(broker, &caller, cx, message, Framing::Raw)
+    handle_token(node, &caller, cx, message, Framing::Raw)
 }
 
 /// Passes a token to the connection's SASL exchange. Logs the client in if that completes the exchange.
 fn handle_token(
-    broker: &Broker,
+    node: SaslNode<'_>,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     message: &[u8],
     framing: Framing,
 ) -> Reply {
-    if let Some(reply) = handle_kerberos_ticket(broker, caller, cx, message, framing) {
+    if let Some(reply) = handle_kerberos_ticket(node, caller, cx, message, framing) {
         return reply;
     }
 
-    let failure_delay = broker.authentication.failure_delay;
-    let step = match LoginStep::take_from(broker, cx) {
+    let failure_delay = node.authentication.failure_delay;
+    let step = match LoginStep::take_from(node, cx) {
         Ok(step) => step,
         Err(failure) => return token_reply(failure_delay, caller, framing, Err(failure)),
     };
@@ -241,7 +248,7 @@ fn plain_failure(detail: String) -> AuthenticationFailure {
 /// Validates the first token of a GSSAPI exchange on another thread, because that reads the keytab and writes to the
 /// replay cache. The client is not authenticated until a later token. Returns `None` for any other token.
 fn handle_kerberos_ticket(
-    broker: &Broker,
+    node: SaslNode<'_>,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     token: &[u8],
@@ -252,13 +259,13 @@ fn handle_kerberos_ticket(
         return None;
     }
 
-    let listeners = broker.authentication.listeners.load();
+    let listeners = node.authentication.listeners.load();
     let mechanisms = &listeners.get(&*cx.peer.listener)?.mechanisms;
     let gssapi = mechanisms.get(&Mechanism::Gssapi)?.gssapi.as_ref()?;
     let validation = gssapi.acceptor.accept(token);
 
     let name_rules = Arc::clone(&gssapi.name_rules);
-    let failure_delay = broker.authentication.failure_delay;
+    let failure_delay = node.authentication.failure_delay;
     let caller = caller.clone();
 
     // The connection has an exchange again only if the ticket is accepted.
@@ -371,7 +378,7 @@ fn login_failure(message: impl Into<String>) -> AuthenticationFailure {
 impl LoginStep {
     /// Takes the exchange in progress from the connection.
     fn take_from(
-        broker: &Broker,
+        node: SaslNode<'_>,
         cx: &mut ConnectionContext<Session>,
     ) -> Result<LoginStep, AuthenticationFailure> {
         let no_mechanism = || login_failure("no SASL mechanism was selected");
@@ -379,11 +386,9 @@ impl LoginStep {
         let exchange = sasl.exchange.take().ok_or_else(no_mechanism)?;
         let previous_user = sasl.user.clone();
 
-        let accounts = broker.authentication.known_users(
-            &broker.context,
-            &cx.peer.listener,
-            exchange.mechanism(),
-        );
+        let accounts =
+            node.authentication
+                .known_users(node.context, &cx.peer.listener, exchange.mechanism());
         let accounts = accounts
             .ok_or_else(|| login_failure("the SASL mechanism is not enabled on this listener"))?;
 
@@ -391,7 +396,7 @@ impl LoginStep {
             exchange,
             accounts,
             previous_user,
-            now: broker.context.clock.monotonic(),
+            now: node.context.clock.monotonic(),
         })
     }
 

@@ -2,35 +2,38 @@
 
 use metadata::{BrokerRegistration, MetadataImage};
 use network::{ExitWatchGuard, PeerAddress, PeerTransport, PeerWatchEvent};
+use node_context::NodeContext;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 use types::{BrokerEpoch, Clock, MonotonicTime, NodeId};
 
 /// How long a broker can be suspect. If it is not fenced by then, it is probably alive and only unreachable from here.
-pub(super) const SUSPICION_TIMEOUT: Duration = Duration::from_secs(5);
+const SUSPICION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which the suspects are checked while responses are waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// This broker's idle connections to the other brokers.
 pub struct BrokerWatches {
-    pub(super) local_node: NodeId,
-    pub(super) inter_broker_listener: String,
-    pub(super) transport: Arc<dyn PeerTransport>,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) brokers: Mutex<BTreeMap<NodeId, WatchedBroker>>,
+    local_node: NodeId,
+    inter_broker_listener: String,
+    transport: Arc<dyn PeerTransport>,
+    clock: Arc<dyn Clock>,
+    brokers: Mutex<BTreeMap<NodeId, WatchedBroker>>,
     /// Whether a task is checking the suspects on behalf of all waiting responses.
-    pub(super) is_polling: AtomicBool,
-    pub(super) no_suspects: Notify,
+    is_polling: AtomicBool,
+    no_suspects: Notify,
 }
 
-pub(super) struct WatchedBroker {
-    pub(super) epoch: BrokerEpoch,
+struct WatchedBroker {
+    epoch: BrokerEpoch,
     /// `None` once the broker is fenced. The entry stays, because requests see the new metadata only later.
-    pub(super) connection: Option<ExitWatchGuard>,
+    connection: Option<ExitWatchGuard>,
     /// When the connection was lost, unless it has been restored.
-    pub(super) lost_at: Arc<Mutex<Option<MonotonicTime>>>,
+    lost_at: Arc<Mutex<Option<MonotonicTime>>>,
 }
 
 impl BrokerWatches {
@@ -81,7 +84,7 @@ impl BrokerWatches {
     }
 
     /// Opens an idle connection to another broker, and tracks since when that connection has been lost.
-    pub(super) fn watch(&self, other: &BrokerRegistration) -> WatchedBroker {
+    fn watch(&self, other: &BrokerRegistration) -> WatchedBroker {
         let lost_at: Arc<Mutex<Option<MonotonicTime>>> = Arc::default();
 
         let shared_lost_at = Arc::clone(&lost_at);
@@ -113,8 +116,35 @@ impl BrokerWatches {
         }
     }
 
+    /// Waits until no broker is suspect. All waiting callers share one task that polls for this.
+    pub(crate) async fn wait_for_no_suspects(self: &Arc<Self>, context: &Arc<NodeContext>) {
+        loop {
+            // Subscribe before the check, so that no notification is lost in between.
+            let notified = self.no_suspects.notified();
+            if !self.has_suspects(&context.quorum.borrow_image()) {
+                return;
+            }
+
+            let was_polling = self.is_polling.swap(true, Ordering::AcqRel);
+            if !was_polling {
+                tokio::task::spawn_local(Arc::clone(self).poll_suspects(Arc::clone(context)));
+            }
+
+            notified.await;
+        }
+    }
+
+    async fn poll_suspects(self: Arc<Self>, context: Arc<NodeContext>) {
+        while self.has_suspects(&context.quorum.borrow_image()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+
+        self.is_polling.store(false, Ordering::Release);
+        self.no_suspects.notify_waiters();
+    }
+
     /// Returns whether a broker that is unfenced in `image` is suspect.
-    pub(super) fn has_suspects(&self, image: &MetadataImage) -> bool {
+    pub(crate) fn has_suspects(&self, image: &MetadataImage) -> bool {
         let brokers = self.brokers.lock();
 
         brokers.iter().any(|(node, watched)| {

@@ -3,8 +3,8 @@
 
 use crate::Broker;
 use crate::api::forwarding::send_to_controller;
+use crate::api::liveness::{has_suspect_brokers, reply_without_suspects};
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use authorizer::{Operation, Resource};
 use config::{Key, keys};
 use coordinator_runtime::coordinators::{

@@ -15,16 +15,11 @@ use std::sync::Arc;
 use telemetry::RequestKind;
 
 mod attempt;
-mod followers;
 mod plan;
 mod read_ahead;
 mod response;
-mod sessions;
 mod tiered;
 mod wait;
-
-pub use followers::DelayedFollowerFetches;
-pub use sessions::FetchSessions;
 
 /// Handles a Fetch of topic partitions from a consumer or a follower.
 pub(crate) fn handle(

@@ -2,8 +2,8 @@
 //! paginated with a cursor.
 
 use crate::Broker;
+use crate::api::liveness::{has_suspect_brokers, reply_without_suspects};
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use authorizer::{Operation, Resource};
 use metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use network::Reply;

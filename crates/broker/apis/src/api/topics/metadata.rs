@@ -3,8 +3,8 @@
 
 use super::create_topics::{AutoCreateResult, auto_create_topics};
 use crate::Broker;
+use crate::api::liveness::{has_suspect_brokers, reply_without_suspects};
 use crate::request::caller::Caller;
-use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use crate::request::recently_fenced::is_librdkafka;
 use ::metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use authorizer::{Operation, Resource};

@@ -1,8 +1,8 @@
 //! The partitions that a Fetch reads, after resolving its session and its topic names or IDs.
 
-use super::sessions::{self, SessionUse, StartedFetch};
 use crate::Broker;
 use crate::request::caller::Caller;
+use crate::request::fetch_sessions::{self, SessionUse, StartedFetch};
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
@@ -289,7 +289,8 @@ fn start_fetch(
     request: SessionRequest,
 ) -> Result<(SessionUse, Vec<PartitionToRead>), ErrorCode> {
     if let Some(connection) = connection
-        && let Some(started) = sessions::start_remembered_fetch(connection, version, id, &request)
+        && let Some(started) =
+            fetch_sessions::start_remembered_fetch(connection, version, id, &request)
     {
         return Ok(started);
     }
@@ -315,7 +316,7 @@ fn start_session_fetch(
         session,
         to_read,
         removed,
-    } = sessions::start_fetch(&broker.sessions, &broker.context, id, client, request)?;
+    } = fetch_sessions::start_fetch(&broker.sessions, &broker.context, id, client, request)?;
 
     for key in &removed {
         if let Ok(partition) = find_partition(broker, key) {

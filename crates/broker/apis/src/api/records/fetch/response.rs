@@ -2,10 +2,10 @@
 //! except for small ones, which are copied into the response.
 
 use super::plan::{FetchPlan, FetchTarget};
-use super::sessions::SessionUse;
 use crate::Broker;
 use crate::api::records::fetch::attempt::FetchAttempt;
 use crate::request::caller::Caller;
+use crate::request::fetch_sessions::SessionUse;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::{Isolation, ReadOutcome};

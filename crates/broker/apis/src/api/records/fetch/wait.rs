@@ -65,7 +65,7 @@ pub(super) fn respond_later(
     let caller = caller.clone();
 
     // Register the delayed fetch now, before the future is first polled. The follower may immediately send a second,
-    // empty Fetch that asks this node to complete the delayed one early. See the `followers` module.
+    // empty Fetch that asks this node to complete the delayed one early. See `follower_fetches`.
     let registration = plan.follower.map(|follower| {
         broker
             .delayed_follower_fetches

@@ -13,14 +13,11 @@ use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How long a response waits for the controller to fence a suspect broker. The wait is limited because the controller
 /// may have died along with the broker.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The interval at which the suspects are checked while responses are waiting.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns whether there are other unfenced brokers that clients may be directed to.
 pub fn has_other_brokers(broker: &Broker) -> bool {
@@ -47,40 +44,9 @@ pub(crate) fn reply_without_suspects(
     let caller = caller.clone();
 
     Reply::Blocking(Box::pin(async move {
+        let no_suspects = broker.broker_watches.wait_for_no_suspects(&broker.context);
         // After the timeout, an outdated response is better than none.
-        let _in_time = caller
-            .timers()
-            .timeout(FENCING_TIMEOUT, wait_for_no_suspects(&broker))
-            .await;
+        let _in_time = caller.timers().timeout(FENCING_TIMEOUT, no_suspects).await;
         respond(&broker, &caller)
     }))
-}
-
-async fn wait_for_no_suspects(broker: &Arc<Broker>) {
-    let watches = &broker.broker_watches;
-
-    loop {
-        // Subscribe before the check, so that no notification is lost in between.
-        let notified = watches.no_suspects.notified();
-        if !has_suspect_brokers(broker) {
-            return;
-        }
-
-        let was_polling = watches.is_polling.swap(true, Ordering::AcqRel);
-        if !was_polling {
-            tokio::task::spawn_local(poll_suspects(Arc::clone(broker)));
-        }
-
-        notified.await;
-    }
-}
-
-async fn poll_suspects(broker: Arc<Broker>) {
-    while has_suspect_brokers(&broker) {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-
-    let watches = &broker.broker_watches;
-    watches.is_polling.store(false, Ordering::Release);
-    watches.no_suspects.notify_waiters();
 }

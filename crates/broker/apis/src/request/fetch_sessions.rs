@@ -50,13 +50,13 @@ impl FetchSessions {
     }
 }
 
-pub(super) struct SharedSession {
+pub(crate) struct SharedSession {
     state: Mutex<FetchSession>,
     signal: OwnedSignal,
 }
 
 /// The relation of one Fetch request to a session.
-pub(super) enum SessionUse {
+pub(crate) enum SessionUse {
     /// The response includes all partitions, and no session is created.
     Sessionless(OwnedSignal),
     /// The response includes all partitions, but the request does not read those that the last one left idle.
@@ -77,11 +77,11 @@ pub(super) enum SessionUse {
 }
 
 /// A Fetch request after its session has been applied.
-pub(super) struct StartedFetch {
-    pub(super) session: SessionUse,
-    pub(super) to_read: Vec<PartitionToRead>,
+pub(crate) struct StartedFetch {
+    pub(crate) session: SessionUse,
+    pub(crate) to_read: Vec<PartitionToRead>,
     /// The partitions that the request removed from the session, and that must no longer notify its signal.
-    pub(super) removed: Vec<PartitionKey>,
+    pub(crate) removed: Vec<PartitionKey>,
 }
 
 impl StartedFetch {
@@ -96,7 +96,7 @@ impl StartedFetch {
 
 impl SessionUse {
     /// Returns the ID for the response; 0 if there is no session.
-    pub(super) fn id(&self) -> i32 {
+    pub(crate) fn id(&self) -> i32 {
         if let Self::InSession { id, .. } = self {
             *id
         } else {
@@ -104,11 +104,11 @@ impl SessionUse {
         }
     }
 
-    pub(super) fn is_incremental(&self) -> bool {
+    pub(crate) fn is_incremental(&self) -> bool {
         matches!(self, Self::InSession { is_full: false, .. })
     }
 
-    pub(super) fn has_idle_partitions(&self) -> bool {
+    pub(crate) fn has_idle_partitions(&self) -> bool {
         match self {
             Self::Sessionless(_) => false,
             Self::Remembered {
@@ -123,12 +123,12 @@ impl SessionUse {
     }
 
     /// Returns whether a later request will learn of the changes that the partitions report.
-    pub(super) fn outlives_request(&self) -> bool {
+    pub(crate) fn outlives_request(&self) -> bool {
         !matches!(self, Self::Sessionless(_))
     }
 
     /// Returns the signal that the partitions notify.
-    pub(super) fn signal(&self) -> &Arc<WakeupSignal> {
+    pub(crate) fn signal(&self) -> &Arc<WakeupSignal> {
         match self {
             Self::Sessionless(signal) => &signal.0,
             Self::Remembered { last, .. } => &last.signal.0,
@@ -138,7 +138,7 @@ impl SessionUse {
 
     /// Returns the sorted tokens of the partitions that have changed since the last call, and those of them that the
     /// request has not read yet. Returns `None` if a later request has taken over the session.
-    pub(super) fn take_changes(&self) -> Option<(Vec<usize>, Vec<PartitionToRead>)> {
+    pub(crate) fn take_changes(&self) -> Option<(Vec<usize>, Vec<PartitionToRead>)> {
         match self {
             Self::Sessionless(signal) => Some((signal.0.take_changed_tokens(), Vec::new())),
             Self::Remembered { last, .. } => {
@@ -160,7 +160,7 @@ impl SessionUse {
     }
 
     /// Records the response that is about to be sent, and returns for each partition whether it must be included.
-    pub(super) fn record_response(
+    pub(crate) fn record_response(
         &self,
         responses: impl ExactSizeIterator<Item = (usize, PartitionResponseSummary)>,
     ) -> Vec<bool> {
@@ -192,7 +192,7 @@ impl SessionUse {
 
 /// Starts a consumer's request from the last one on its connection. Returns `None` if the request concerns a session,
 /// or cannot be remembered.
-pub(super) fn start_remembered_fetch(
+pub(crate) fn start_remembered_fetch(
     connection: &mut Session,
     version: i16,
     id: i32,
@@ -222,7 +222,7 @@ pub(super) fn start_remembered_fetch(
 ///
 /// # Errors
 /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
-pub(super) fn start_fetch(
+pub(crate) fn start_fetch(
     sessions: &FetchSessions,
     context: &NodeContext,
     id: i32,

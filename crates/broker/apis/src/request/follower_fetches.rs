@@ -22,7 +22,7 @@ struct DelayedFetch {
 
 impl DelayedFollowerFetches {
     /// Registers a follower's fetch that is about to wait for `signal`.
-    pub(super) fn register(
+    pub(crate) fn register(
         &self,
         follower: NodeId,
         signal: &Arc<WakeupSignal>,
@@ -39,7 +39,7 @@ impl DelayedFollowerFetches {
     }
 
     /// Completes a follower's delayed fetches.
-    pub(super) fn complete(&self, follower: NodeId) {
+    pub(crate) fn complete(&self, follower: NodeId) {
         let waiting = self.0.lock();
 
         for fetch in waiting.iter() {
@@ -52,7 +52,7 @@ impl DelayedFollowerFetches {
 }
 
 /// A guard that keeps a delayed follower fetch registered until the guard is dropped.
-pub(super) struct DelayedFetchGuard {
+pub(crate) struct DelayedFetchGuard {
     fetches: DelayedFollowerFetches,
     signal: Arc<WakeupSignal>,
 }
