@@ -14,7 +14,6 @@ const ROOT: &str = "the crate root";
 /// that do not pass through the root are reported for them. Do not add to this list.
 const CRATES_WITH_ROOT_CYCLES: &[&str] = &[
     "crates/broker/coordinator-runtime",
-    "crates/broker/mirror-runtime",
     "crates/broker/partition",
 ];
 

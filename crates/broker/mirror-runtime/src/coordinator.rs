@@ -18,8 +18,11 @@ mod state_topic;
 mod topics;
 
 use crate::cluster::{Cluster, MirrorError, check_code};
+use crate::manager::{MirrorManager, parse_settings};
+use crate::published_progress::PublishedProgress;
+use crate::task_guard::TaskGuard;
+use crate::timing::{LOCAL_TIMEOUT, TICK};
 use crate::verification::LocalAccess;
-use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard, parse_settings};
 use config::MirrorConfig;
 use futures_util::future::join_all;
 use metadata::{MetadataImage, Mirror, PartitionRegistration};
@@ -57,35 +60,6 @@ const MAX_MESSAGE_CHARS: usize = 1_000;
 const MAX_CHANGED_PARTITIONS: usize = 2_000;
 /// Configs and ACLs are read once in this many sync intervals.
 const CONFIG_SYNC_INTERVALS: u32 = 5;
-
-/// The progress of a mirror after its last cycle.
-pub(crate) struct PublishedProgress {
-    progress: MirrorProgress<'static>,
-    /// The time after which the next cycle is overdue, so that caught-up partitions may no longer be.
-    valid_until: i64,
-}
-
-impl PublishedProgress {
-    /// Returns the progress as of `now`. Once the next cycle is overdue, the time lags include the progress's age.
-    pub(crate) fn at(&self, now: i64) -> MirrorProgress<'static> {
-        let mut progress = MirrorProgress {
-            time: now,
-            ..self.progress.clone()
-        };
-
-        if now > self.valid_until {
-            let age_ms = now - self.progress.time;
-            for partition in progress
-                .topics
-                .iter_mut()
-                .flat_map(|topic| &mut topic.partitions)
-            {
-                partition.time_lag_ms += age_ms;
-            }
-        }
-        progress
-    }
-}
 
 pub(crate) async fn run(manager: Arc<MirrorManager>, access: &LocalAccess) {
     loop {

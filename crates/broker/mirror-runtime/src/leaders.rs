@@ -10,7 +10,9 @@ mod leader;
 mod removal;
 mod routing;
 
-use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard};
+use crate::manager::{MirrorManager, SyncRequest};
+use crate::task_guard::TaskGuard;
+use crate::timing::{LOCAL_TIMEOUT, TICK};
 use config::MirrorConfig;
 use leader::{Leaders, MirrorLeader};
 use metadata::{MetadataImage, Mirror};
@@ -26,20 +28,11 @@ use protocol::mirror::MirrorTopicAction;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use types::{Offset, Uuid};
-
-/// What the operator can do about a partition that cannot continue.
-const COPY_AGAIN_ADVICE: &str = "Save the records that you need first, because this may be their only copy. Deleting \
-                                 the topic on this cluster then destroys them, and mirrors it again";
 
 /// The number of partitions in one request to raise leader epochs, whose records must fit in one metadata batch.
 const MAX_RAISED_PARTITIONS: usize = 5_000;
-
-pub(crate) type SyncRequest = (
-    SyncMirrorReplicasRequest,
-    oneshot::Sender<Vec<MirrorLeaderStatus<'static>>>,
-);
 
 /// One mirror's partitions on this node.
 struct LocalMirror {

@@ -10,11 +10,12 @@ mod acls;
 mod checksums;
 mod groups;
 mod offsets;
+pub(crate) mod source_groups;
 
 use crate::cluster::{Cluster, MirrorError};
+use crate::manager::{MirrorManager, QueuedVerification, VerifyResult, parse_settings};
 use crate::schema_log::SchemaLog;
 use crate::source_topics::{local_topic_defaults, read_source_configs, source_topic};
-use crate::{MirrorManager, parse_settings};
 use client::ChannelOptions;
 use client::acl::Acl;
 use config::MirrorConfig;
@@ -29,7 +30,7 @@ use protocol::mirror::{MirrorCheck, MirrorState, SCHEMAS_TOPIC};
 use schema_formats::registry::topic_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
 use types::{ApiError, ErrorCode, TopicPartition};
 
@@ -40,9 +41,6 @@ const CATCH_UP_SYNC_INTERVALS: u32 = 6;
 const MIN_CATCH_UP_TIME: Duration = Duration::from_secs(1);
 const MAX_CATCH_UP_TIME: Duration = Duration::from_secs(10);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-type VerifyResult = Result<VerifyMirrorResponse<'static>, ApiError>;
-pub(crate) type QueuedVerification = (VerifyMirrorRequest<'static>, oneshot::Sender<VerifyResult>);
 
 /// How to connect to the inter-broker listener of this cluster.
 #[derive(Clone)]
@@ -138,7 +136,7 @@ struct SourceState {
     names: BTreeSet<String>,
     topics: BTreeMap<String, SourceTopic>,
     ends: BTreeMap<TopicPartition, i64>,
-    groups: Result<groups::SourceGroups, client::Error>,
+    groups: Result<source_groups::SourceGroups, client::Error>,
     acls: Result<Vec<Acl>, client::Error>,
     schemas: Result<SchemaLog, client::Error>,
 }

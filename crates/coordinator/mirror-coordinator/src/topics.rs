@@ -2,6 +2,7 @@
 
 mod configs;
 mod obstacle;
+mod source_topic;
 
 use config::{ConfigSupport, MirrorConfig, SQL_CATALOG_TOPIC, topic_row};
 use metadata::{MetadataImage, Mirror, MirrorLink, TopicImage};
@@ -11,7 +12,7 @@ use protocol::mirror::MirrorTopicAction;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
-pub use configs::ConfigsError;
+pub use source_topic::{ConfigsError, SourceConfig, SourceTopic};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
@@ -33,30 +34,6 @@ const TIERING_CONFIGS: [&str; 3] = [
     "local.retention.ms",
     "remote.storage.enable",
 ];
-
-/// A topic of the source cluster.
-#[derive(Clone, Debug)]
-pub struct SourceTopic {
-    /// The topic ID, or zero before Kafka 2.8.
-    pub id: Uuid,
-    /// The number of partitions.
-    pub partition_count: usize,
-    /// The replication factor.
-    pub replication_factor: i16,
-    /// The highest leader epoch of any partition.
-    pub leader_epoch: i32,
-    /// The configs by name, or the reason why they cannot be read.
-    pub configs: Result<BTreeMap<String, SourceConfig>, ConfigsError>,
-}
-
-/// A config of a source topic.
-#[derive(Clone, Debug)]
-pub struct SourceConfig {
-    /// The effective value.
-    pub value: String,
-    /// Whether the value is set on the topic itself.
-    pub is_override: bool,
-}
 
 /// The result of comparing the topics of both clusters.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@
 //! broker may lead none of the partitions. It does not compare batches, so alignment may still refuse a partition.
 
 use super::topics::has_only_empty_partitions;
-use crate::MirrorManager;
 use crate::cluster::{CONSUMER_REPLICA_ID, Cluster, MirrorError, OffsetKind, check_code};
+use crate::manager::MirrorManager;
 use crate::schema_log::SchemaLog;
 use crate::source_topics::{read_source_configs, source_topic};
 use config::MirrorConfig;

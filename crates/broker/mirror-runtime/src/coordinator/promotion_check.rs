@@ -4,8 +4,8 @@
 //! a later cycle, whose sample shows that the source has stayed idle.
 
 use super::{MAX_MESSAGES, MirrorTask};
-use crate::TaskGuard;
 use crate::cluster::MirrorError;
+use crate::task_guard::TaskGuard;
 use crate::verification::{Purpose, Verification};
 use mirror_coordinator::{Finding, Report, Severity};
 use protocol::mirror::MirrorCheck;

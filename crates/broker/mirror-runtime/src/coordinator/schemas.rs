@@ -7,8 +7,10 @@
 
 use super::{MirrorTask, RETRY_BACKOFF};
 use crate::cluster::{Cluster, MirrorError};
+use crate::manager::MirrorManager;
 use crate::schema_log::SchemaLog;
-use crate::{LOCAL_TIMEOUT, MirrorManager, TaskGuard};
+use crate::task_guard::TaskGuard;
+use crate::timing::LOCAL_TIMEOUT;
 use client::{Client, Producer, ProducerOptions, ProducerRecord, StateTopic, TransactionOptions};
 use config::MirrorConfig;
 use metadata::{MetadataImage, Mirror};

@@ -3,7 +3,8 @@
 //! The record of a deleted mirror keeps its [`CopiedState`] for as long as one of the copies exists.
 
 use crate::cluster::{MirrorError, check_code};
-use crate::{LOCAL_TIMEOUT, MirrorManager};
+use crate::manager::MirrorManager;
+use crate::timing::LOCAL_TIMEOUT;
 use config::keys;
 use metadata::{MIRROR_STATE_TOPIC, MetadataImage};
 use mirror_coordinator::{CopiedState, OtherMirrors, StoredMirror, local_acls, local_settings};

@@ -4,14 +4,15 @@
 //! may be the only copy, so the batches around that point are compared before anything is truncated. The comparison
 //! also detects a recreated topic at a source that has no topic IDs.
 
-use super::COPY_AGAIN_ADVICE;
 use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
-use super::leader::{Assignment, Incident, MAX_OFFSET, MirrorLeader, Problem, is_in_range};
+use super::leader::{
+    Assignment, COPY_AGAIN_ADVICE, Incident, MAX_OFFSET, MirrorLeader, Problem, is_in_range,
+};
 use super::removal::{Removal, remove_all};
-use crate::MirrorManager;
 use crate::cluster::{
     CONSUMER_REPLICA_ID, OffsetKind, PartitionsByTopic, check_code, list_offsets_request, send,
 };
+use crate::manager::MirrorManager;
 use client::Channel;
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};

@@ -4,7 +4,7 @@
 
 use super::leader::{MirrorLeader, Problem, lacks_records};
 use super::removal::{Removal, remove_all};
-use crate::MirrorManager;
+use crate::manager::MirrorManager;
 use metadata::Mirror;
 use partition::truncation::TruncationTarget;
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};

@@ -4,8 +4,8 @@
 //! source's high watermark. Unlike a follower's fetch, this acknowledges nothing, and so need not wait for the disk.
 
 use super::leader::{Assignment, Problem};
-use crate::MirrorManager;
 use crate::cluster::{MirrorError, check_code};
+use crate::manager::MirrorManager;
 use client::{Channel, ChannelError};
 use config::MirrorConfig;
 use partition::partition::{CommitGroup, Partition, WakeupSignal};

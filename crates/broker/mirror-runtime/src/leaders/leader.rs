@@ -7,8 +7,6 @@
 //! - Any phase to `AwaitingEpoch`: the log was truncated, or the source's epochs have come too close to the local one.
 //!   The new epoch replaces this value, and makes followers and consumers check for truncation (KIP-320).
 
-use super::COPY_AGAIN_ADVICE;
-use super::removal::SetAsideRecords;
 use crate::cluster::MirrorError;
 use config::MirrorConfig;
 use metadata::MirrorLink;
@@ -22,10 +20,15 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 use types::{ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
+
+/// What the operator can do about a partition that cannot continue.
+pub(super) const COPY_AGAIN_ADVICE: &str = "Save the records that you need first, because this may be their only \
+    copy. Deleting the topic on this cluster then destroys them, and mirrors it again";
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -686,6 +689,12 @@ fn invalid_batch(offset: Offset, error: Option<BatchError>) -> Problem {
             "the source sent a batch with an impossible offset or leader epoch after offset {offset}"
         ),
     })
+}
+
+/// A copy of records whose truncation has not succeeded yet.
+pub(super) struct SetAsideRecords {
+    pub(super) offsets: Range<Offset>,
+    pub(super) dir: PathBuf,
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Truncates the logs of mirrored leaders, after setting aside the records that may exist nowhere else.
 
-use super::leader::{Incident, MirrorLeader, Problem};
-use crate::MirrorManager;
+use super::leader::{Incident, MirrorLeader, Problem, SetAsideRecords};
+use crate::manager::MirrorManager;
 use config::SET_ASIDE_SETTING;
 use partition::set_aside::set_aside;
 use partition::truncation::{Truncation, TruncationTarget, truncate_all};
@@ -19,12 +19,6 @@ pub(super) struct Removal {
     pub(super) rewind_offset: Offset,
     /// The first of the removed records that the source may never have had.
     pub(super) set_aside_from: Option<Offset>,
-}
-
-/// A copy of records whose truncation has not succeeded yet.
-pub(super) struct SetAsideRecords {
-    offsets: Range<Offset>,
-    dir: PathBuf,
 }
 
 impl Removal {

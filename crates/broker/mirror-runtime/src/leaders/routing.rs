@@ -1,11 +1,11 @@
 //! Finds the source broker of each partition, and hands the partition to alignment and then to a fetcher.
 
-use super::COPY_AGAIN_ADVICE;
 use super::alignment;
 use super::fetcher::Fetchers;
-use super::leader::{Assignment, Leaders, MirrorLeader, Problem, SourceLeader};
+use super::leader::{Assignment, COPY_AGAIN_ADVICE, Leaders, MirrorLeader, Problem, SourceLeader};
 use crate::cluster::{Cluster, MirrorError};
-use crate::{MirrorManager, TICK};
+use crate::manager::MirrorManager;
+use crate::timing::TICK;
 use client::ClusterMetadata;
 use config::MirrorConfig;
 use metadata::Mirror;

@@ -1,6 +1,7 @@
 //! Reads the offsets of groups on both clusters.
 
 use super::offsets::CommonOffsets;
+use super::source_groups::{GroupKind, Offsets, SourceGroup, SourceGroups};
 use super::{Purpose, SourceState, Stages, Verification};
 use crate::cluster::Cluster;
 use client::{Admin, Error, Isolation};
@@ -11,20 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, TopicPartition};
 
 const MAX_CONCURRENT_GROUPS: usize = 64;
-
-type Offsets = BTreeMap<TopicPartition, i64>;
-pub(super) type SourceGroups = BTreeMap<String, SourceGroup>;
-
-pub(super) struct SourceGroup {
-    kind: GroupKind,
-    offsets: Result<Offsets, Error>,
-}
-
-#[derive(Clone, Copy)]
-enum GroupKind {
-    Consumer,
-    Share,
-}
 
 impl Verification {
     /// Reads the mirrored groups that have, or may have, offsets in `topics`.

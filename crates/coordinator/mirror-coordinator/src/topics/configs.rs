@@ -1,60 +1,15 @@
 //! Compares the configs of a topic with the source's, and stands in for those that the source does not reveal.
 
-use super::{SourceConfig, SourceTopic, TOPIC_RESOURCE_TYPE, TopicPlanner, with_standby_retention};
+use super::source_topic::{ConfigsError, SourceConfig, SourceTopic};
+use super::{TOPIC_RESOURCE_TYPE, TopicPlanner, with_standby_retention};
 use crate::verification::{Report, Severity};
 use config::SQL_CATALOG_TOPIC;
-use metadata::MirrorLink;
 use protocol::messages::alter_mirror_topics_request::MirrorTopicConfig;
 use protocol::mirror::{MirrorCheck, SCHEMAS_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
-use types::LeaderEpoch;
 
 /// The topics that the controller accepts only if they are compacted.
 const COMPACTED_TOPICS: [&str; 2] = [SCHEMAS_TOPIC, SQL_CATALOG_TOPIC];
-
-/// The reason why the configs of a source topic are unknown.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConfigsError {
-    /// The mirror lacks the DescribeConfigs permission. The topic is mirrored all the same.
-    Denied,
-    /// Another attempt may succeed.
-    Unavailable(String),
-}
-
-impl SourceTopic {
-    /// Returns whether the source denies DescribeConfigs on this topic.
-    #[must_use]
-    pub fn has_denied_configs(&self) -> bool {
-        matches!(self.configs, Err(ConfigsError::Denied))
-    }
-
-    /// Returns whether a mirror of the source keeps this topic read-only, or may do so.
-    #[must_use]
-    pub fn may_be_read_only(&self) -> bool {
-        match &self.configs {
-            Ok(configs) => configs.contains_key(MirrorLink::MIRROR_CONFIG),
-            // Only a topic that is or was mirrored has such a leader epoch.
-            Err(ConfigsError::Denied) => self.leader_epoch >= LeaderEpoch::CLUSTER_GAP,
-            Err(ConfigsError::Unavailable(_)) => false,
-        }
-    }
-
-    /// Returns the age in milliseconds at which the source deletes records, if it is known to do so.
-    #[must_use]
-    pub fn retention_ms(&self) -> Option<i64> {
-        let configs = self.configs.as_ref().ok()?;
-        let deletes = configs.get("cleanup.policy")?.value.contains("delete");
-        let retention_ms: i64 = configs.get("retention.ms")?.value.trim().parse().ok()?;
-
-        (deletes && retention_ms >= 0).then_some(retention_ms)
-    }
-
-    /// Returns whether the source has answered the request for the configs, if only with a denial.
-    #[must_use]
-    pub fn has_config_response(&self) -> bool {
-        self.configs.is_ok() || self.has_denied_configs()
-    }
-}
 
 impl TopicPlanner<'_> {
     /// Reports the configs of a mirrored topic that are not those that the mirror should have copied.
