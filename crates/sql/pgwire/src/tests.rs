@@ -659,6 +659,31 @@ fn like_evaluates_its_escape_for_each_row() {
 }
 
 #[test]
+fn ilike_does_not_fold_its_escape() {
+    for (condition, expected) in [
+        ("'a%' ILIKE 'aX%' ESCAPE 'X'", "t"),
+        ("'axb' ILIKE 'aX%' ESCAPE 'X'", "f"),
+        ("'AXB' ILIKE 'ax%' ESCAPE 'X'", "t"),
+        ("'axb' ILIKE 'aX%' ESCAPE 'x'", "t"),
+        ("'ax' ILIKE 'aXX' ESCAPE 'X'", "t"),
+        (r"'a\b' ILIKE 'A\%' ESCAPE 'X'", "t"),
+    ] {
+        let text = format!("SELECT {condition}");
+        assert_eq!(query_value(&text), expected, "{condition}");
+    }
+}
+
+#[test]
+fn substring_rejects_a_negative_length() {
+    for call in ["substring('abc', 1, -1)", "SUBSTRING('abc' FOR -1)"] {
+        assert_eq!(run_query(format!("SELECT {call}")), Err("22011"), "{call}");
+    }
+
+    assert_eq!(query_value("SELECT substring('abc', 1, 0)"), "");
+    assert_eq!(query_value("SELECT substring(NULL, 1, -1) IS NULL"), "t");
+}
+
+#[test]
 fn null_divided_by_zero_is_null() {
     assert_eq!(query_value("SELECT (NULL / 0) IS NULL"), "t");
     assert_eq!(query_value("SELECT (NULL % 0) IS NULL"), "t");

@@ -6,7 +6,7 @@ use super::names::{normalize_ident, resolve_type, unqualified_name};
 use super::plan::{CompiledExpr, EvalContext, ScopeColumn, evaluate_all};
 use super::scalar::{
     arithmetic_result_type, escape_character, eval_arithmetic, eval_predicate, is_test,
-    matches_like,
+    matches_like, with_backslash_escapes,
 };
 use crate::catalog::PG_CLASS_OID;
 use crate::datum::{Datum, format_vector};
@@ -137,11 +137,11 @@ enum CaseSensitivity {
 }
 
 impl CaseSensitivity {
-    /// Returns the text of `value` in the form in which it is compared.
-    fn fold(self, value: &Datum) -> String {
+    /// Returns `text` in the form in which it is compared.
+    fn fold(self, text: String) -> String {
         match self {
-            CaseSensitivity::Sensitive => value.to_text(),
-            CaseSensitivity::Insensitive => value.to_text().to_lowercase(),
+            CaseSensitivity::Sensitive => text,
+            CaseSensitivity::Insensitive => text.to_lowercase(),
         }
     }
 }
@@ -696,7 +696,10 @@ impl Compiler<'_> {
             }
 
             let escape = escape_character(&escape.to_text())?;
-            let is_match = matches_like(&case.fold(&value), &case.fold(&pattern), escape);
+            // As in Postgres, the escape character is case-sensitive even for `ILIKE`, so resolve it before folding.
+            let pattern = with_backslash_escapes(&pattern.to_text(), escape);
+
+            let is_match = matches_like(&case.fold(value.to_text()), &case.fold(pattern));
             Ok(Datum::Bool(is_match != negated))
         }))
     }

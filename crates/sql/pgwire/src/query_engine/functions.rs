@@ -684,6 +684,7 @@ fn compile_listed_call(name: &str, arguments: Vec<CompiledExpr>) -> Result<Compi
             return Ok(Datum::Null);
         }
 
+        check_arguments(name, &values)?;
         check_size(result_bytes(name, &values))?;
         Ok(implementation(&values, env.data).unwrap_or_default())
     };
@@ -727,6 +728,18 @@ fn required_arguments(name: &str) -> usize {
         _ if find_function(name).is_some() => 1,
         _ => 0,
     }
+}
+
+/// Rejects the argument values for which Postgres raises an error.
+fn check_arguments(name: &str, arguments: &[Datum]) -> Result<()> {
+    if name == "substring"
+        && let Some(count) = arguments.get(2).and_then(Datum::as_int)
+        && count < 0
+    {
+        return query_error("22011", "negative substring length not allowed");
+    }
+
+    Ok(())
 }
 
 /// Estimates the result size in bytes for the functions whose result can be much larger than their arguments.

@@ -224,11 +224,11 @@ pub(super) fn eval_predicate(operator: &str, left: &Datum, right: &Datum) -> Res
             let ignores_case = operator.ends_with('*');
             matches_regex(&left.to_text(), &right.to_text(), ignores_case)? != is_negated
         }
-        "~~" | "!~~" => matches_like(&left.to_text(), &right.to_text(), Some('\\')) != is_negated,
+        "~~" | "!~~" => matches_like(&left.to_text(), &right.to_text()) != is_negated,
         "~~*" | "!~~*" => {
             let text = left.to_text().to_lowercase();
             let pattern = right.to_text().to_lowercase();
-            matches_like(&text, &pattern, Some('\\')) != is_negated
+            matches_like(&text, &pattern) != is_negated
         }
         "@>" | "<@" | "&&" => eval_array_predicate(operator, left, right)?,
         _ => return query_error("42883", format!("unsupported operator {operator}")),
@@ -275,16 +275,34 @@ pub(super) fn escape_character(text: &str) -> Result<Option<char>> {
     Ok(text.chars().next())
 }
 
-/// Evaluates `LIKE`, where `%` matches any string and `_` any character.
-pub(super) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
+/// Rewrites a `LIKE` pattern whose escape character is `escape` as an equivalent one that uses a backslash.
+pub(super) fn with_backslash_escapes(pattern: &str, escape: Option<char>) -> String {
+    let mut rewritten = String::with_capacity(pattern.len());
+
+    let mut chars = pattern.chars();
+    while let Some(ch) = chars.next() {
+        if Some(ch) == escape {
+            // An escape character at the end of the pattern stands for itself.
+            let literal = chars.next().unwrap_or(ch);
+            rewritten.extend(['\\', literal]);
+        } else if ch == '\\' {
+            rewritten.push_str(r"\\");
+        } else {
+            rewritten.push(ch);
+        }
+    }
+
+    rewritten
+}
+
+/// Evaluates `LIKE`, where `%` matches any string, `_` matches any character, and a backslash escapes the next one.
+pub(super) fn matches_like(text: &str, pattern: &str) -> bool {
     let mut regex = String::from("^(?s:");
 
     let mut chars = pattern.chars();
     while let Some(ch) = chars.next() {
         match ch {
-            _ if Some(ch) == escape => {
-                regex.push_str(&regex::escape(&chars.next().unwrap_or(ch).to_string()))
-            }
+            '\\' => regex.push_str(&regex::escape(&chars.next().unwrap_or(ch).to_string())),
             '%' => regex.push_str(".*"),
             '_' => regex.push('.'),
             other => regex.push_str(&regex::escape(&other.to_string())),
