@@ -74,6 +74,17 @@ pub(crate) enum InvalidValue {
     )]
     Permission,
 
+    #[error("expected ADDRESS/BITS, such as 10.0.0.0/16 or fd00::/64")]
+    AddressRange,
+    #[error("the prefix is longer than the address")]
+    PrefixTooLong,
+    #[error("the address has bits set after the prefix")]
+    BitsAfterPrefix,
+    #[error(
+        "expected a domain without wildcards, such as kafka.example.com; for addresses, use --ip-range"
+    )]
+    Domain,
+
     #[error("expected avro, json or protobuf")]
     SchemaType,
     #[error("expected NAME=SUBJECT[:VERSION]")]

@@ -77,6 +77,17 @@ pub enum RequestFailure {
 }
 
 impl RegistryClientError {
+    /// Returns whether Thalweg's registry has rejected the request because the user may not describe a topic.
+    #[must_use]
+    pub fn is_describe_denied(&self) -> bool {
+        let RegistryClientError::Rejected { status, message } = self else {
+            return false;
+        };
+
+        // The REST API has one error code for all denials, so only the message names the missing permission.
+        *status == StatusCode::FORBIDDEN && message.contains("is not authorized to DESCRIBE TOPIC")
+    }
+
     /// Returns whether the registry has returned a schema that this client cannot use.
     pub(crate) fn is_invalid_schema(&self) -> bool {
         matches!(

@@ -29,6 +29,7 @@ pub(super) fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, 
         let json = parse_json(&import.text)?;
         parser
             .parse_node(&json, None)
+            .map_err(ValidationError::from)
             .map_err(|ValidationError(reason)| {
                 ValidationError(format!("in reference {}: {reason}", import.name))
             })?;
@@ -54,6 +55,37 @@ fn parse_json(text: &str) -> Result<Json, ValidationError> {
         .map_err(|error| ValidationError(format!("the schema is not valid JSON: {error}")))
 }
 
+/// The reason why a type is invalid.
+enum ParseError {
+    /// The message already refers to a field.
+    Field(String),
+    /// The message does not say which field has the type.
+    Type(String),
+}
+
+impl ParseError {
+    /// Adds a field's name to the message, unless it already refers to a field.
+    fn with_field_name(self, name: &str) -> ParseError {
+        match self {
+            ParseError::Field(reason) => ParseError::Field(reason),
+            ParseError::Type(reason) => ParseError::Field(format!("{reason} (field {name})")),
+        }
+    }
+}
+
+impl From<ValidationError> for ParseError {
+    fn from(ValidationError(reason): ValidationError) -> Self {
+        ParseError::Type(reason)
+    }
+}
+
+impl From<ParseError> for ValidationError {
+    fn from(error: ParseError) -> Self {
+        let (ParseError::Field(reason) | ParseError::Type(reason)) = error;
+        ValidationError(reason)
+    }
+}
+
 #[derive(Default)]
 struct Parser {
     /// The named types. An entry is reserved as `None` while the type's fields are being parsed, so that the fields can
@@ -63,16 +95,12 @@ struct Parser {
 }
 
 impl Parser {
-    fn parse_node(
-        &mut self,
-        json: &Json,
-        space: Option<&str>,
-    ) -> Result<TypeNode, ValidationError> {
+    fn parse_node(&mut self, json: &Json, space: Option<&str>) -> Result<TypeNode, ParseError> {
         match json {
-            Json::String(name) => self.resolve_name(name, space),
+            Json::String(name) => Ok(self.resolve_name(name, space)?),
             Json::Array(branches) => self.parse_union(branches, space),
             Json::Object(object) => self.parse_object(object, space),
-            _ => Err(ValidationError(format!("Schema not yet supported: {json}"))),
+            _ => Err(ValidationError(format!("Schema not yet supported: {json}")).into()),
         }
     }
 
@@ -99,7 +127,7 @@ impl Parser {
         &mut self,
         branches: &[Json],
         space: Option<&str>,
-    ) -> Result<TypeNode, ValidationError> {
+    ) -> Result<TypeNode, ParseError> {
         let branches = branches
             .iter()
             .map(|branch| self.parse_node(branch, space))
@@ -114,7 +142,7 @@ impl Parser {
         &mut self,
         object: &Object,
         space: Option<&str>,
-    ) -> Result<TypeNode, ValidationError> {
+    ) -> Result<TypeNode, ParseError> {
         let type_name = type_attribute(object)?;
 
         let kind = match type_name {
@@ -134,7 +162,7 @@ impl Parser {
                 None => {
                     return self
                         .resolve_name(type_name, space)
-                        .map_err(|_| missing_type_error());
+                        .map_err(|_| missing_type_error().into());
                 }
             },
         };
@@ -151,7 +179,7 @@ impl Parser {
         kind: &str,
         object: &Object,
         space: Option<&str>,
-    ) -> Result<TypeNode, ValidationError> {
+    ) -> Result<TypeNode, ParseError> {
         let name = parse_type_name(kind, object, space)?;
         // Declare the name before parsing the body, because a record's fields may refer to the record.
         let index = self.declare(&name)?;
@@ -205,22 +233,22 @@ impl Parser {
         &mut self,
         object: &Object,
         space: Option<&str>,
-    ) -> Result<Vec<Field>, ValidationError> {
+    ) -> Result<Vec<Field>, ParseError> {
         let Some(Json::Array(items)) = object.get("fields") else {
-            return Err(ValidationError("Record has no fields".to_owned()));
+            return Err(ValidationError("Record has no fields".to_owned()).into());
         };
 
         let mut fields: Vec<Field> = Vec::with_capacity(items.len());
         for item in items {
             let Json::Object(item) = item else {
-                return Err(ValidationError(format!(
+                return Err(ParseError::Field(format!(
                     "a field is not a JSON object: {item}"
                 )));
             };
 
             let field = self.parse_field(item, space)?;
             if fields.iter().any(|other| other.name == field.name) {
-                return Err(ValidationError(format!(
+                return Err(ParseError::Field(format!(
                     "Duplicate field {} in record",
                     field.name
                 )));
@@ -231,21 +259,17 @@ impl Parser {
         Ok(fields)
     }
 
-    fn parse_field(
-        &mut self,
-        object: &Object,
-        space: Option<&str>,
-    ) -> Result<Field, ValidationError> {
+    fn parse_field(&mut self, object: &Object, space: Option<&str>) -> Result<Field, ParseError> {
         let name = string_attribute(object, "name")?
-            .ok_or_else(|| ValidationError("No field name".to_owned()))?;
+            .ok_or_else(|| ParseError::Field("No field name".to_owned()))?;
         check_name(name)?;
 
         let Some(field_type) = object.get("type") else {
-            return Err(ValidationError(format!("No field type: {name}")));
+            return Err(ParseError::Field(format!("No field type: {name}")));
         };
         let node = self
             .parse_node(field_type, space)
-            .map_err(|error| with_field_name(error, name))?;
+            .map_err(|error| error.with_field_name(name))?;
         let order = parse_order(object, name)?;
 
         Ok(Field {
@@ -307,17 +331,8 @@ fn parse_type_name(
     Ok(name)
 }
 
-/// Adds a field's name to an error, unless the error already names a field.
-fn with_field_name(ValidationError(reason): ValidationError, name: &str) -> ValidationError {
-    if reason.contains("field ") {
-        ValidationError(reason)
-    } else {
-        ValidationError(format!("{reason} (field {name})"))
-    }
-}
-
 /// Parses the sort order of the field `name`. Returns `None` for the default, ascending.
-fn parse_order(object: &Object, name: &str) -> Result<Option<String>, ValidationError> {
+fn parse_order(object: &Object, name: &str) -> Result<Option<String>, ParseError> {
     let Some(order) = string_attribute(object, "order")? else {
         return Ok(None);
     };
@@ -326,7 +341,7 @@ fn parse_order(object: &Object, name: &str) -> Result<Option<String>, Validation
     match order.as_str() {
         "ascending" => Ok(None),
         "descending" | "ignore" => Ok(Some(order)),
-        _ => Err(ValidationError(format!(
+        _ => Err(ParseError::Field(format!(
             "field {name} has an invalid order: {order}"
         ))),
     }

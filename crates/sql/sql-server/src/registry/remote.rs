@@ -7,6 +7,7 @@ use schema_formats::registry::VersionSelector;
 use schema_registry::{RegistryClient, RegistryClientError};
 use sql_planner::{FormatError, SchemaToRegister};
 use std::sync::Arc;
+use types::ConfigError;
 
 /// A remote schema registry that implements Confluent's REST API.
 pub struct RemoteRegistry {
@@ -23,7 +24,7 @@ impl RemoteRegistry {
     pub fn new(
         url: &str,
         config: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<RemoteRegistry, String> {
+    ) -> Result<RemoteRegistry, ConfigError> {
         Ok(RemoteRegistry {
             client: RegistryClient::new(url, config)?,
             cache: Mutex::default(),
@@ -47,14 +48,19 @@ fn block_on<T: Send, F: Future<Output = Result<T, RegistryClientError>>>(
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
-            .build();
+            .build()
+            .map_err(|error| {
+                FormatError::from(format!(
+                    "failed to start a request to the schema registry: {error}"
+                ))
+            })?;
         runtime
-            .map_err(|error| format!("failed to start a request to the schema registry: {error}"))?
             .block_on(request())
-            .map_err(|error| error.to_string())
+            .map_err(|error| FormatError::from(error.to_string()))
     };
+
     let result = std::thread::scope(|scope| scope.spawn(run).join());
-    Ok(result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 impl sql_planner::SchemaLookup for RemoteRegistry {

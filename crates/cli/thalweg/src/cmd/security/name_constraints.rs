@@ -3,6 +3,7 @@
 //! Users import the CA into their browsers. Without constraints, its key could impersonate any website to them.
 
 use super::nodes::{Node, is_domain_name};
+use crate::invalid_value::InvalidValue;
 use clap::Args;
 use cli_common::output::Failure;
 use rcgen::{CidrSubnet, GeneralSubtree};
@@ -128,19 +129,19 @@ impl fmt::Display for NameConstraints {
 }
 
 impl AddressRange {
-    fn parse(text: &str) -> Result<AddressRange, &'static str> {
-        const EXPECTED: &str = "expected ADDRESS/BITS, such as 10.0.0.0/16 or fd00::/64";
-
-        let (address, prefix_bits) = text.split_once('/').ok_or(EXPECTED)?;
-        let address: IpAddr = address.parse().map_err(|_| EXPECTED)?;
-        let prefix_bits: u8 = prefix_bits.parse().map_err(|_| EXPECTED)?;
+    fn parse(text: &str) -> Result<AddressRange, InvalidValue> {
+        let (address, prefix_bits) = text.split_once('/').ok_or(InvalidValue::AddressRange)?;
+        let address: IpAddr = address.parse().map_err(|_| InvalidValue::AddressRange)?;
+        let prefix_bits: u8 = prefix_bits
+            .parse()
+            .map_err(|_| InvalidValue::AddressRange)?;
         if prefix_bits > address_bits(address) {
-            return Err("the prefix is longer than the address");
+            return Err(InvalidValue::PrefixTooLong);
         }
 
         let range = AddressRange::around(address, prefix_bits);
         if range.network != address {
-            return Err("the address has bits set after the prefix");
+            return Err(InvalidValue::BitsAfterPrefix);
         }
 
         Ok(range)
@@ -180,11 +181,9 @@ fn address_bits(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-fn parse_domain(text: &str) -> Result<String, &'static str> {
+fn parse_domain(text: &str) -> Result<String, InvalidValue> {
     if !is_domain_name(text) || text.parse::<IpAddr>().is_ok() {
-        return Err(
-            "expected a domain without wildcards, such as kafka.example.com; for addresses, use --ip-range",
-        );
+        return Err(InvalidValue::Domain);
     }
 
     Ok(text.to_ascii_lowercase())

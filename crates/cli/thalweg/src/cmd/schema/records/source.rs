@@ -10,7 +10,7 @@ use schema_formats::registry::{
     NewSchema, RegistryChange, RegistryError, RegistryState, VersionSelector,
 };
 use schema_formats::{Schema, SchemaType};
-use schema_registry::{RegistryClient, SchemaSnapshot};
+use schema_registry::{RegistryClient, RegistryClientError, SchemaSnapshot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,7 +29,10 @@ pub(super) struct RegistryArgs {
 pub(crate) enum LookupError {
     /// The registry could not be reached, rejected the request, or holds an invalid schema.
     #[error("{0}")]
-    Registry(String),
+    Registry(RegistryClientError),
+    /// The `_schemas` topic holds an invalid schema.
+    #[error("{}", .0.message)]
+    InvalidSchema(RegistryError),
     #[error("the schema registry did not respond within {seconds} s")]
     RegistryTimedOut { seconds: f32 },
     #[error("schema {0} is not registered")]
@@ -47,10 +50,9 @@ pub(crate) enum LookupError {
 }
 
 impl LookupError {
-    /// Returns whether the user may not describe the topic. The registry's client reports that only as text.
+    /// Returns whether the user may not describe the topic.
     pub(super) fn is_describe_denied(&self) -> bool {
-        self.to_string()
-            .contains("is not authorized to DESCRIBE TOPIC")
+        matches!(self, LookupError::Registry(error) if error.is_describe_denied())
     }
 }
 
@@ -130,16 +132,16 @@ impl SchemaSource {
             (Registry::Http(registry), SchemaId::Prefix(id)) => registry
                 .schema_by_id(id)
                 .await
-                .map_err(|error| error.to_string()),
+                .map_err(LookupError::Registry)?,
             (Registry::Http(registry), SchemaId::Header(guid)) => registry
                 .schema_by_guid(guid)
                 .await
-                .map_err(|error| error.to_string()),
+                .map_err(LookupError::Registry)?,
             (Registry::Topic { snapshot, .. }, id) => {
-                find_in_state(&snapshot.state, id).map_err(|error| error.message)
+                find_in_state(&snapshot.state, id).map_err(LookupError::InvalidSchema)?
             }
         };
-        let Some(schema) = schema.map_err(LookupError::Registry)? else {
+        let Some(schema) = schema else {
             return Ok(None);
         };
 
@@ -166,7 +168,7 @@ impl SchemaSource {
             Registry::Http(registry) => registry
                 .version_id(subject, version)
                 .await
-                .map_err(|error| LookupError::Registry(error.to_string())),
+                .map_err(LookupError::Registry),
             Registry::Topic { snapshot, .. } => {
                 let stored = snapshot.state.find_version(subject, version, false).ok();
                 Ok(stored.map(|stored| stored.id))
