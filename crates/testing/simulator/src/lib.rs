@@ -16,6 +16,7 @@ mod machine;
 mod model;
 mod negative_controls;
 mod options;
+mod partition_keys;
 mod shrink;
 mod swarm;
 mod topics;

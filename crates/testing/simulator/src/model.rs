@@ -29,20 +29,18 @@ pub(crate) use share_group::{LOCK_MS, ShareFetchContext, ShareGroupModel};
 pub(crate) use topics::{Topic, TopicChange, TopicsModel};
 pub(crate) use transactions::{ConsumedTxnRecord, TransactionModel};
 
+use crate::partition_keys::key_of;
 use crate::topics::is_compacted;
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
-use types::{MonotonicTime, NodeId, Offset, Uuid};
-
-/// A topic ID and partition index.
-pub(crate) type PartitionKey = (Uuid, i32);
+use types::{MonotonicTime, NodeId, Offset, TopicIdPartition, Uuid};
 
 /// The expected state of the system, derived from all observations so far.
 #[derive(Debug, Default)]
 pub(crate) struct ExpectedStateModel {
     /// The first invariant violation found in this run.
     violation: Option<String>,
-    pub(crate) logs: BTreeMap<PartitionKey, LogModel>,
+    pub(crate) logs: BTreeMap<TopicIdPartition, LogModel>,
     pub(crate) topics: TopicsModel,
     pub(crate) groups: ConsumerGroupsModel,
     pub(crate) transactions: TransactionModel,
@@ -359,7 +357,7 @@ impl ExpectedStateModel {
     /// Returns the damage that a response for partition `key`, which arrives at `now`, may contain.
     pub(crate) fn damage_in_response(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         now: MonotonicTime,
     ) -> Option<ReplicaDamage> {
         self.damage
@@ -372,7 +370,7 @@ impl ExpectedStateModel {
         self.next_value
     }
 
-    pub(crate) fn log_model_mut(&mut self, key: PartitionKey) -> &mut LogModel {
+    pub(crate) fn log_model_mut(&mut self, key: TopicIdPartition) -> &mut LogModel {
         let (is_damaged, is_replicated) = (self.is_corrupt, self.is_replicated);
         self.logs
             .entry(key)
@@ -393,7 +391,7 @@ impl ExpectedStateModel {
             {
                 continue;
             }
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(view);
             if self.is_corrupt {
                 continue;
             }
@@ -407,12 +405,12 @@ impl ExpectedStateModel {
 
     /// Returns a partition's latest leader epoch, as up-to-date metadata would report it, or -1 if the simulation has
     /// only one node. A former leader rejects requests that carry this epoch (KIP-320).
-    pub(crate) fn leader_epoch(&self, key: PartitionKey) -> i32 {
+    pub(crate) fn leader_epoch(&self, key: TopicIdPartition) -> i32 {
         self.replicas.leader_epoch(key)
     }
 
     /// Returns whether the replica on machine `at` is in the ISR or ELR of the newest metadata.
-    pub(crate) fn is_leader_candidate(&self, at: usize, key: PartitionKey) -> bool {
+    pub(crate) fn is_leader_candidate(&self, at: usize, key: TopicIdPartition) -> bool {
         self.candidates.is_candidate(at, key)
     }
 
@@ -449,7 +447,7 @@ impl ExpectedStateModel {
         self.record_if_violation(found);
         for view in views.iter().filter(|view| !view.is_offline) {
             self.check_offset_order(view);
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(view);
             if let Some(log) = self
                 .logs
                 .get_mut(&key)
@@ -477,7 +475,7 @@ impl ExpectedStateModel {
             if view.is_local_leader && view.leader_epoch.0 == self.replicas.leader_epoch(key) {
                 self.record_if_violation(self.groups.check_against_log_end(
                     &view.partition.topic,
-                    key.1,
+                    key.partition.0,
                     view.log_end.0,
                 ));
             }
@@ -511,7 +509,7 @@ impl ExpectedStateModel {
             else {
                 continue;
             };
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(view);
             let found = self
                 .committed
                 .check_replica(key, view.high_watermark, epoch);
@@ -540,7 +538,7 @@ impl ExpectedStateModel {
             damage.is_undetected &= self.candidates.is_candidate(damage.machine, damage.key);
         }
         for view in views.iter().filter(|view| !view.is_offline) {
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(view);
             let is_damage_unknown = self
                 .damage
                 .is_some_and(|damage| damage.is_undetected && damage.affects(at, key));
@@ -562,7 +560,7 @@ impl ExpectedStateModel {
     /// Checks that the share group has not skipped any record of a partition before `end`.
     pub(crate) fn check_share_progress(
         &mut self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         end: i64,
     ) -> Result<(), String> {
         let log = self.log_model_mut(key);

@@ -27,12 +27,13 @@ use crate::clock::SimClock;
 use crate::connection::SimConnection;
 use crate::machine::Machine;
 use crate::machine::peers::{SimNetwork, StandaloneNetwork};
-use crate::model::{EventCounts, ExpectedStateModel, PartitionKey};
+use crate::model::{EventCounts, ExpectedStateModel};
 use crate::negative_controls::InjectedBug;
 use crate::options::{
     Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, TXN_TOPIC_CLIENT_INDEXES,
     instance_rng, subsystem_rng,
 };
+use crate::partition_keys::key_of;
 use crate::swarm::Factors;
 use crate::trace::Trace;
 use actions::{Activity, PossibleActions};
@@ -43,7 +44,7 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{LeaderEpoch, NodeId, SeededRng};
+use types::{LeaderEpoch, NodeId, SeededRng, TopicIdPartition};
 
 /// The maximum number of closed connections whose pending frames are still delivered. A higher limit would only slow
 /// the run down.
@@ -110,7 +111,7 @@ struct Simulation {
     /// The connections of each client.
     connections: Vec<ClientConnections>,
     /// For each client and partition, the latest leader epoch and leader that the client has seen.
-    known_leaders: BTreeMap<(usize, PartitionKey), (LeaderEpoch, NodeId)>,
+    known_leaders: BTreeMap<(usize, TopicIdPartition), (LeaderEpoch, NodeId)>,
     /// For each client that changes cluster metadata, the index of the machine that received the client's most recent
     /// request.
     last_contacted_machines: BTreeMap<usize, usize>,
@@ -538,7 +539,7 @@ impl Simulation {
         }
 
         for view in partition_views.iter().filter(|view| view.is_offline) {
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(view);
             if self
                 .model
                 .damage

@@ -19,11 +19,12 @@ use groups::ConsumerGroupsModel;
 use history::{HistoryRecorder, RecordSource};
 use log::LogModel;
 use raft_runtime::{QuorumStatus, ReplicaStatus};
-use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicIdPartition, Uuid};
 
-/// A topic ID and partition index. Mirrors the type of the same name in the simulator.
-type PartitionKey = (Uuid, i32);
-
+const KEY: TopicIdPartition = TopicIdPartition {
+    topic_id: Uuid(1),
+    partition: PartitionId(0),
+};
 const SNAPSHOT_END: Offset = Offset(20);
 
 #[test]
@@ -115,7 +116,7 @@ fn committed_records_with_conflicting_leader_epochs_are_detected() {
     let mut committed = CommittedRecords::default();
     let observations = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
     let found = observations
-        .map(|(end, epoch)| committed.check_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
+        .map(|(end, epoch)| committed.check_replica(KEY, Offset(end), LeaderEpoch(epoch)));
     assert_eq!(
         found.map(|found| found.is_ok()),
         [true, true, false, false, false, true]

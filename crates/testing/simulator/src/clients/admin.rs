@@ -8,7 +8,8 @@ use super::{
     Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response,
     is_stale_metadata_error, pick_random,
 };
-use crate::model::{PartitionKey, Topic, TopicChange};
+use crate::model::{Topic, TopicChange};
+use crate::partition_keys::partition_key;
 use crate::topics::{TXN_OUTPUT_TOPIC, tiered_configs};
 use protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -29,7 +30,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::metadata_request::MetadataRequest;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, SeededRng, TopicIdPartition, Uuid};
 
 /// Topics that are created and deleted during the run.
 const DYNAMIC_TOPICS: [&str; 3] = ["north", "south", "east"];
@@ -48,7 +49,7 @@ const BARRIER_READS_MAX: u32 = 20;
 enum SentRequest {
     Change(TopicChange),
     Delete {
-        key: PartitionKey,
+        key: TopicIdPartition,
         offset: i64,
     },
     /// A config change that serves only as a barrier: once it succeeds, all earlier changes have either completed or
@@ -190,7 +191,9 @@ impl Admin {
             TopicChange::Delete { name } => {
                 if let Some(topic) = cx.model.topics.get(name).cloned() {
                     for index in 0..PARTITIONS_MAX {
-                        cx.model.log_model_mut((topic.id, index)).is_being_deleted = true;
+                        cx.model
+                            .log_model_mut(partition_key(topic.id, index))
+                            .is_being_deleted = true;
                     }
                 }
                 let state = DeleteTopicState {
@@ -242,9 +245,10 @@ impl Admin {
             .topics
             .iter()
             .filter(|(name, _)| STATIC_TOPICS.contains(name));
-        let all: Vec<(String, PartitionKey)> = topics
+        let all: Vec<(String, TopicIdPartition)> = topics
             .flat_map(|(name, topic)| {
-                (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+                (0..topic.partitions)
+                    .map(move |index| (name.to_owned(), partition_key(topic.id, index)))
             })
             .collect();
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
@@ -258,7 +262,7 @@ impl Admin {
             topics: vec![DeleteRecordsTopic {
                 name: Cow::Borrowed(&name),
                 partitions: vec![DeleteRecordsPartition {
-                    partition_index: key.1,
+                    partition_index: key.partition.0,
                     offset,
                     ..DeleteRecordsPartition::default()
                 }],
@@ -285,7 +289,10 @@ impl Admin {
                 if let (TopicChange::Create { configs, .. }, Some(id)) = (change, id)
                     && configs.contains_key("retention.bytes")
                 {
-                    (0..PARTITIONS_MAX).for_each(|index| cx.model.log_model_mut((id, index)).has_retention = true);
+                    for index in 0..PARTITIONS_MAX {
+                        let key = partition_key(id, index);
+                        cx.model.log_model_mut(key).has_retention = true;
+                    }
                 }
                 cx.model.topics.on_change_acked(id);
             }
@@ -438,8 +445,11 @@ impl Admin {
             .values()
             .filter(|topic| topic.configs.contains_key("retention.bytes"))
         {
-            (0..PARTITIONS_MAX)
-                .for_each(|index| cx.model.log_model_mut((topic.id, index)).has_retention = true);
+            (0..PARTITIONS_MAX).for_each(|index| {
+                cx.model
+                    .log_model_mut(partition_key(topic.id, index))
+                    .has_retention = true
+            });
         }
         self.is_outcome_unknown = false;
     }
@@ -498,7 +508,7 @@ impl Admin {
     fn on_delete_records(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         offset: i64,
         frame: &[u8],
         version: i16,

@@ -6,21 +6,26 @@ use super::{
     Client, InFlightRequests, SimClientContext, decode_response, is_stale_metadata_error,
     sessionless_fetch,
 };
-use crate::model::{ConsumedTxnRecord, PartitionKey};
+use crate::model::ConsumedTxnRecord;
 use crate::negative_controls::InjectedBug;
+use crate::partition_keys::partition_key;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use protocol::wire::Records;
 use record::Batches;
 use record::control::ControlType;
 use std::collections::BTreeSet;
-use types::{ErrorCode, MonotonicTime, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng, TopicIdPartition};
 
 /// The decompression limit in bytes. The simulator's records are far smaller.
 const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// Builds a `read_committed` Fetch request.
-pub(crate) fn committed_fetch(key: PartitionKey, epoch: i32, offset: i64) -> FetchRequest<'static> {
+pub(crate) fn committed_fetch(
+    key: TopicIdPartition,
+    epoch: i32,
+    offset: i64,
+) -> FetchRequest<'static> {
     FetchRequest {
         isolation_level: 1,
         ..sessionless_fetch(key, epoch, offset)
@@ -130,7 +135,7 @@ impl ReadCommittedConsumer {
         };
         let may_be_corrupt = cx
             .model
-            .damage_in_response((topic_id, partition), cx.now)
+            .damage_in_response(partition_key(topic_id, partition), cx.now)
             .is_some();
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
@@ -181,7 +186,7 @@ impl Client for ReadCommittedConsumer {
             return;
         };
         let isolation_level = i8::from(cx.control != Some(InjectedBug::UncommittedRead));
-        let key = (topic_id, self.partition);
+        let key = partition_key(topic_id, self.partition);
         let epoch = cx.model.leader_epoch(key);
         let request = FetchRequest {
             isolation_level,

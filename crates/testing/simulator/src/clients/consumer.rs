@@ -4,7 +4,8 @@ use super::{
     Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response,
     is_stale_metadata_error, pick_random,
 };
-use crate::model::{OffsetLowerBounds, PartitionKey, RiskyScenario};
+use crate::model::{OffsetLowerBounds, RiskyScenario};
+use crate::partition_keys::partition_key;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::messages::list_offsets_request::{
@@ -14,7 +15,7 @@ use protocol::wire::Records;
 use record::Batches;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ErrorCode, MonotonicTime, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng, TopicIdPartition};
 
 const LATEST_TIMESTAMP: i64 = -1;
 const EARLIEST_TIMESTAMP: i64 = -2;
@@ -24,9 +25,9 @@ const RECORD_BYTES_MAX: usize = 1 << 20;
 enum SentRequest {
     /// A Fetch request. For each partition in the fetch session, holds the fetch offset, and lower bounds for the high
     /// watermark and log start offset in the response.
-    Fetch(BTreeMap<PartitionKey, (i64, OffsetLowerBounds)>),
+    Fetch(BTreeMap<TopicIdPartition, (i64, OffsetLowerBounds)>),
     Offsets {
-        key: PartitionKey,
+        key: TopicIdPartition,
         time: i64,
         lower_bound: OffsetLowerBounds,
     },
@@ -39,11 +40,11 @@ pub(crate) struct Consumer {
     version: i16,
     /// Whether the consumer asks for a fetch session. Java does, and librdkafka does not.
     uses_sessions: bool,
-    positions: BTreeMap<PartitionKey, i64>,
+    positions: BTreeMap<TopicIdPartition, i64>,
     /// The fetch session ID and the epoch of its next request.
     session: (i32, i32),
     /// The partitions in the fetch session, with the fetch offsets last sent.
-    session_offsets: BTreeMap<PartitionKey, i64>,
+    session_offsets: BTreeMap<TopicIdPartition, i64>,
     idle_until: MonotonicTime,
 }
 
@@ -69,8 +70,10 @@ impl Consumer {
 
     fn fetch(&mut self, cx: &mut SimClientContext<'_>) {
         let topics = cx.model.topics.iter();
-        let keys: Vec<PartitionKey> = topics
-            .flat_map(|(_, topic)| (0..topic.partitions).map(|index| (topic.id, index)))
+        let keys: Vec<TopicIdPartition> = topics
+            .flat_map(|(_, topic)| {
+                (0..topic.partitions).map(|index| partition_key(topic.id, index))
+            })
             .collect();
         if keys.is_empty()
             || keys.iter().any(|key| !self.positions.contains_key(key))
@@ -112,7 +115,7 @@ impl Consumer {
                 continue;
             }
             let partition = FetchPartition {
-                partition: key.1,
+                partition: key.partition.0,
                 current_leader_epoch: -1,
                 last_fetched_epoch: -1,
                 fetch_offset: *position,
@@ -122,11 +125,11 @@ impl Consumer {
             match request
                 .topics
                 .last_mut()
-                .filter(|topic| topic.topic_id == key.0)
+                .filter(|topic| topic.topic_id == key.topic_id)
             {
                 Some(topic) => topic.partitions.push(partition),
                 None => request.topics.push(FetchTopic {
-                    topic_id: key.0,
+                    topic_id: key.topic_id,
                     partitions: vec![partition],
                     ..FetchTopic::default()
                 }),
@@ -138,7 +141,7 @@ impl Consumer {
 
     /// Sends a Fetch request for only one partition, because the partitions may have different leaders.
     fn fetch_one_partition(&mut self, cx: &mut SimClientContext<'_>) {
-        let all: Vec<(PartitionKey, i64)> = self
+        let all: Vec<(TopicIdPartition, i64)> = self
             .positions
             .iter()
             .map(|(key, position)| (*key, *position))
@@ -159,7 +162,7 @@ impl Consumer {
     }
 
     /// Returns whether the consumer has positions for deleted partitions.
-    fn has_stale_positions(&self, keys: &[PartitionKey]) -> bool {
+    fn has_stale_positions(&self, keys: &[TopicIdPartition]) -> bool {
         self.positions.keys().any(|key| !keys.contains(key))
     }
 
@@ -169,9 +172,10 @@ impl Consumer {
             .topics
             .iter()
             .filter(|(name, _)| STATIC_TOPICS.contains(name));
-        let all: Vec<(String, PartitionKey)> = topics
+        let all: Vec<(String, TopicIdPartition)> = topics
             .flat_map(|(name, topic)| {
-                (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+                (0..topic.partitions)
+                    .map(move |index| (name.to_owned(), partition_key(topic.id, index)))
             })
             .collect();
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
@@ -187,7 +191,7 @@ impl Consumer {
             topics: vec![ListOffsetsTopic {
                 name: Cow::Borrowed(&name),
                 partitions: vec![ListOffsetsPartition {
-                    partition_index: key.1,
+                    partition_index: key.partition.0,
                     current_leader_epoch: cx.model.leader_epoch(key),
                     timestamp: time,
                     ..ListOffsetsPartition::default()
@@ -213,7 +217,7 @@ impl Consumer {
     fn on_fetch_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        requested: &BTreeMap<PartitionKey, (i64, OffsetLowerBounds)>,
+        requested: &BTreeMap<TopicIdPartition, (i64, OffsetLowerBounds)>,
         response: &FetchResponse<'_>,
     ) {
         match ErrorCode::from_code(response.error_code) {
@@ -242,7 +246,7 @@ impl Consumer {
         }
         for topic in &response.responses {
             for data in &topic.partitions {
-                let key = (topic.topic_id, data.partition_index);
+                let key = partition_key(topic.topic_id, data.partition_index);
                 match requested.get(&key) {
                     Some((position, floor)) => {
                         self.on_partition_data(cx, key, *position, *floor, data)
@@ -258,7 +262,7 @@ impl Consumer {
     fn on_partition_data(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         position: i64,
         floor: OffsetLowerBounds,
         data: &PartitionData<'_>,
@@ -320,7 +324,12 @@ impl Consumer {
     }
 
     /// Handles `OFFSET_OUT_OF_RANGE`, which is only valid if the log start offset has passed `position`.
-    fn on_out_of_range(&mut self, cx: &mut SimClientContext<'_>, key: PartitionKey, position: i64) {
+    fn on_out_of_range(
+        &mut self,
+        cx: &mut SimClientContext<'_>,
+        key: TopicIdPartition,
+        position: i64,
+    ) {
         let log = cx.model.log_model_mut(key);
         if position >= log.delete_records_offset
             && !log.has_retention
@@ -341,7 +350,7 @@ impl Consumer {
     fn on_listed_offset(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         time: i64,
         floor: OffsetLowerBounds,
         listed: (i16, i64),
@@ -470,7 +479,7 @@ impl Client for Consumer {
 
 /// Builds a sessionless Fetch request for one partition. An `epoch` of -1 matches any leader epoch.
 pub(crate) fn sessionless_fetch(
-    (topic_id, index): PartitionKey,
+    key: TopicIdPartition,
     epoch: i32,
     offset: i64,
 ) -> FetchRequest<'static> {
@@ -482,9 +491,9 @@ pub(crate) fn sessionless_fetch(
         session_id: 0,
         session_epoch: -1,
         topics: vec![FetchTopic {
-            topic_id,
+            topic_id: key.topic_id,
             partitions: vec![FetchPartition {
-                partition: index,
+                partition: key.partition.0,
                 current_leader_epoch: epoch,
                 last_fetched_epoch: -1,
                 fetch_offset: offset,

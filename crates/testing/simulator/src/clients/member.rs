@@ -3,6 +3,7 @@
 
 use super::{Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response};
 use crate::model::CommitHandle;
+use crate::partition_keys::partition_key;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -79,7 +80,7 @@ fn max_seen_end_offset(cx: &mut SimClientContext<'_>, partition: i32) -> Option<
     let id = cx.model.topics.get(TOPIC)?.id;
     Some(
         cx.model
-            .log_model_mut((id, partition))
+            .log_model_mut(partition_key(id, partition))
             .max_seen_high_watermark(),
     )
 }

@@ -4,9 +4,9 @@
 use super::{
     Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response, pick_random,
 };
-use crate::model::PartitionKey;
 use crate::negative_controls::InjectedBug;
 use crate::options::Options;
+use crate::partition_keys::partition_key;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::PartitionProduceResponse;
@@ -14,7 +14,7 @@ use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use types::{ErrorCode, MonotonicTime, ProducerEpoch, ProducerId, SeededRng};
+use types::{ErrorCode, MonotonicTime, ProducerEpoch, ProducerId, SeededRng, TopicIdPartition};
 
 /// The maximum number of in-flight batches: Kafka's limit for idempotent producers.
 const MAX_IN_FLIGHT: usize = 5;
@@ -24,7 +24,7 @@ const PRODUCE_VERSIONS: [i16; 2] = [13, 9];
 /// An unacknowledged batch.
 #[derive(Clone, Debug)]
 struct Batch {
-    key: PartitionKey,
+    key: TopicIdPartition,
     topic: String,
     values: Vec<u64>,
     bytes: Vec<u8>,
@@ -56,7 +56,7 @@ pub(crate) struct Producer {
     acks: i16,
     /// The producer ID and epoch, once initialized.
     id: Option<(i64, i16)>,
-    sequences: BTreeMap<PartitionKey, i32>,
+    sequences: BTreeMap<TopicIdPartition, i32>,
     record_counter: u64,
     /// Batches to retry, in order.
     retry_queue: VecDeque<Batch>,
@@ -107,9 +107,10 @@ impl Producer {
             .topics
             .iter()
             .filter(|(name, _)| by_id || STATIC_TOPICS.contains(name));
-        let all: Vec<(String, PartitionKey)> = topics
+        let all: Vec<(String, TopicIdPartition)> = topics
             .flat_map(|(name, topic)| {
-                (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+                (0..topic.partitions)
+                    .map(move |index| (name.to_owned(), partition_key(topic.id, index)))
             })
             .collect();
         let (topic, key) = pick_random(&mut self.rng, &all)?.clone();
@@ -196,12 +197,12 @@ impl Producer {
                     Cow::Borrowed(&batch.topic)
                 },
                 topic_id: if self.version >= 13 {
-                    batch.key.0
+                    batch.key.topic_id
                 } else {
                     types::Uuid::ZERO
                 },
                 partition_data: vec![PartitionProduceData {
-                    index: batch.key.1,
+                    index: batch.key.partition.0,
                     records: Records::Bytes(Cow::Borrowed(&batch.bytes)),
                     ..PartitionProduceData::default()
                 }],

@@ -2,8 +2,8 @@
 //! (AlterReplicaLogDirs). The moves must not affect the clients that produce and consume concurrently.
 
 use super::{Client, InFlightRequests, SimClientContext, decode_response, pick_random};
-use crate::model::PartitionKey;
 use crate::options::Options;
+use crate::partition_keys::partition_key;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -11,7 +11,7 @@ use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use std::borrow::Cow;
-use types::{ErrorCode, MonotonicTime, SeededRng};
+use types::{ErrorCode, MonotonicTime, SeededRng, TopicIdPartition};
 
 const TIMEOUT_MS: i32 = 10_000;
 /// The maximum pause between moves, in milliseconds. Most moves, but not all, finish before the next one starts.
@@ -25,7 +25,7 @@ const LOG_DIRS: [&str; 2] = ["/d1", "/d2"];
 enum SentRequest {
     /// A partition reassignment. `None` cancels the reassignment in progress.
     Nodes {
-        key: PartitionKey,
+        key: TopicIdPartition,
         replicas: Option<Vec<i32>>,
     },
     /// A move of a replica to another log directory.
@@ -128,20 +128,21 @@ impl Client for SimReplicaMover {
         }
         self.idle_until = cx.now.plus_millis(self.rng.below(MAX_PAUSE_MS) as i64);
         let partitions = cx.model.topics.iter().flat_map(|(name, topic)| {
-            (0..topic.partitions).map(move |index| (name.to_owned(), (topic.id, index)))
+            (0..topic.partitions)
+                .map(move |index| (name.to_owned(), partition_key(topic.id, index)))
         });
-        let all: Vec<(String, PartitionKey)> = partitions.collect();
+        let all: Vec<(String, TopicIdPartition)> = partitions.collect();
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
             return;
         };
         // Replicas of tiered topics cannot be moved between log directories.
         if !cx.is_tiered && (!cx.is_cluster || self.rng.below(3) == 0) {
-            return self.move_to_dir(cx, name, key.1);
+            return self.move_to_dir(cx, name, key.partition.0);
         }
         let replicas =
             (self.rng.below(REQUESTS_PER_CANCELLATION) != 0).then(|| self.random_replicas());
         let partition = ReassignablePartition {
-            partition_index: key.1,
+            partition_index: key.partition.0,
             replicas: replicas.clone(),
             ..Default::default()
         };

@@ -4,15 +4,16 @@ use super::{
     Client, InFlightRequests, STATIC_TOPICS, SimClientContext, decode_response,
     is_stale_metadata_error, parse_records_from, pick_random,
 };
-use crate::model::{PartitionKey, ShareFetchContext};
+use crate::model::ShareFetchContext;
 use crate::negative_controls::InjectedBug;
+use crate::partition_keys::partition_key;
 use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
 use protocol::messages::share_fetch_response::PartitionData;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::wire::Records;
 use std::borrow::Cow;
-use types::{ErrorCode, MonotonicTime, SeededRng, Uuid};
+use types::{ErrorCode, MonotonicTime, SeededRng, TopicIdPartition, Uuid};
 
 pub(crate) const SHARE_GROUP: &str = "shift";
 const SHARE_TOPIC: &str = STATIC_TOPICS[1];
@@ -25,9 +26,9 @@ const ACK_TYPE_REJECT: i8 = 3;
 
 enum SentRequest {
     Heartbeat,
-    Fetch(PartitionKey, ShareFetchContext),
+    Fetch(TopicIdPartition, ShareFetchContext),
     /// An offset range and its acknowledge type.
-    Acknowledge(PartitionKey, (i64, i64), i8),
+    Acknowledge(TopicIdPartition, (i64, i64), i8),
 }
 
 /// A share group member.
@@ -41,16 +42,16 @@ pub(crate) struct SimShareConsumer {
     /// Whether the next heartbeat must include all fields, for example because a response was lost. The coordinator
     /// resends the assignment only in response to such a full heartbeat.
     needs_full_heartbeat: bool,
-    assigned: Vec<PartitionKey>,
+    assigned: Vec<TopicIdPartition>,
     /// The share session: its partition and the epoch of its next request.
-    session: Option<(PartitionKey, i32)>,
+    session: Option<(TopicIdPartition, i32)>,
     /// Acquired offset ranges that are not yet acknowledged.
     acquired: Vec<(i64, i64)>,
     /// The partition's leader epoch when the records were fetched.
     acquired_epoch: i32,
     idle_until: MonotonicTime,
     /// The partitions that are fully consumed. Used at the end of the run.
-    empty: Vec<PartitionKey>,
+    empty: Vec<TopicIdPartition>,
     /// Describes a record that should have been delivered but was still undelivered when the last fetch came back
     /// empty. `None` if there is no such record.
     undelivered_record_description: Option<String>,
@@ -128,7 +129,7 @@ impl SimShareConsumer {
                 topic
                     .partitions
                     .iter()
-                    .map(|index| (topic.topic_id, *index))
+                    .map(|index| partition_key(topic.topic_id, *index))
             });
             self.assigned = keys.collect();
         }
@@ -155,7 +156,7 @@ impl SimShareConsumer {
             return;
         };
         let partition = FetchPartition {
-            partition_index: key.1,
+            partition_index: key.partition.0,
             ..FetchPartition::default()
         };
         let max_records = 1 + self.rng.below(20) as i32;
@@ -175,7 +176,7 @@ impl SimShareConsumer {
             batch_size: max_records,
             share_acquire_mode: self.rng.below(2) as i8,
             topics: vec![FetchTopic {
-                topic_id: key.0,
+                topic_id: key.topic_id,
                 partitions: vec![partition],
                 ..FetchTopic::default()
             }],
@@ -200,7 +201,7 @@ impl SimShareConsumer {
     fn on_share_fetch_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         context: ShareFetchContext,
         frame: &[u8],
         version: i16,
@@ -244,7 +245,7 @@ impl SimShareConsumer {
     fn on_partition_data(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         context: ShareFetchContext,
         data: &PartitionData<'_>,
     ) {
@@ -345,12 +346,12 @@ impl SimShareConsumer {
             ..Default::default()
         };
         let partition = acknowledge::AcknowledgePartition {
-            partition_index: key.1,
+            partition_index: key.partition.0,
             acknowledgement_batches: vec![batch],
             ..Default::default()
         };
         let topic = acknowledge::AcknowledgeTopic {
-            topic_id: key.0,
+            topic_id: key.topic_id,
             partitions: vec![partition],
             ..Default::default()
         };
@@ -376,7 +377,7 @@ impl SimShareConsumer {
     fn on_ack_response(
         &mut self,
         cx: &mut SimClientContext<'_>,
-        key: PartitionKey,
+        key: TopicIdPartition,
         range: (i64, i64),
         ack_type: i8,
         frame: &[u8],

@@ -7,12 +7,12 @@
 //! - All nodes replay the metadata log to the same state (I7).
 //! - The ISR and the ELR of each partition are consistent (I8).
 
-use super::PartitionKey;
+use crate::partition_keys::{key_of, partition_key};
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use types::{NodeId, Offset, Uuid};
+use types::{NodeId, Offset, TopicIdPartition, Uuid};
 
 /// `min.insync.replicas` of every topic of a cluster.
 const MIN_ISR: usize = 2;
@@ -25,7 +25,7 @@ pub(crate) struct ReplicationInvariants {
     latest_images: BTreeMap<usize, Arc<MetadataImage>>,
     /// The highest high watermark of the metadata log on any node.
     committed: Offset,
-    partitions: BTreeMap<PartitionKey, AcknowledgedRecords>,
+    partitions: BTreeMap<TopicIdPartition, AcknowledgedRecords>,
 }
 
 /// The acknowledged records of one partition. A record below a leader's high watermark counts as acknowledged, whether
@@ -110,7 +110,7 @@ impl ReplicationInvariants {
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 self.partitions
-                    .entry((topic.id(), index))
+                    .entry(partition_key(topic.id(), index))
                     .or_default()
                     .had_single_replica |= partition.original_replication_factor() == 1;
                 if !has_valid_elr(partition) || !leader_candidates_are_replicas(partition) {
@@ -125,14 +125,14 @@ impl ReplicationInvariants {
     }
 
     /// Returns whether the replica on machine `at` is in the ISR or ELR of the newest metadata image.
-    pub(crate) fn is_candidate(&self, at: usize, key: PartitionKey) -> bool {
+    pub(crate) fn is_candidate(&self, at: usize, key: TopicIdPartition) -> bool {
         let topic = self
             .images
             .last_key_value()
-            .and_then(|(_, image)| image.topics().by_id(key.0));
+            .and_then(|(_, image)| image.topics().by_id(key.topic_id));
         let node = NodeId(at as i32 + 1);
         topic
-            .and_then(|topic| topic.partition(key.1))
+            .and_then(|topic| topic.partition(key.partition.0))
             .is_some_and(|one| one.isr.contains(&node) || one.elr.contains(&node))
     }
 
@@ -146,7 +146,7 @@ impl ReplicationInvariants {
         new_disk: Option<Uuid>,
         is_damage_unknown: bool,
     ) -> Result<(), String> {
-        let key = (view.topic_id, view.partition.partition.0);
+        let key = key_of(view);
         let promised = self.partitions.entry(key).or_default();
         let durable = promised.durable_end_offsets.entry(at).or_default();
         *durable = view.durable_end_offset.max(*durable);
@@ -155,8 +155,8 @@ impl ReplicationInvariants {
         };
         let Some(newest) = image
             .topics()
-            .by_id(key.0)
-            .and_then(|topic| topic.partition(key.1))
+            .by_id(key.topic_id)
+            .and_then(|topic| topic.partition(key.partition.0))
         else {
             return Ok(());
         };
@@ -194,13 +194,13 @@ impl ReplicationInvariants {
     }
 
     /// Records that the records of a partition before `end` are acknowledged.
-    pub(crate) fn on_acknowledged(&mut self, key: PartitionKey, end: Offset) {
+    pub(crate) fn on_acknowledged(&mut self, key: TopicIdPartition, end: Offset) {
         let records = self.partitions.entry(key).or_default();
         records.end = records.end.max(end);
     }
 
     /// Returns the end offset of a partition's acknowledged records.
-    pub(crate) fn acknowledged_end(&self, key: PartitionKey) -> Offset {
+    pub(crate) fn acknowledged_end(&self, key: TopicIdPartition) -> Offset {
         self.partitions
             .get(&key)
             .map_or(Offset::ZERO, |records| records.end)
@@ -223,10 +223,10 @@ impl ReplicationInvariants {
 
                 // A sync that completes after its topic's deletion still acknowledges records, but no node reports the
                 // replica anymore, so its disk would not be counted.
-                if let Some(topic) = image.topics().by_id(key.0) {
-                    records
-                        .check_disk_count()
-                        .map_err(|reason| format!("I10: {}-{} {reason}", topic.name(), key.1))?;
+                if let Some(topic) = image.topics().by_id(key.topic_id) {
+                    records.check_disk_count().map_err(|reason| {
+                        format!("I10: {}-{} {reason}", topic.name(), key.partition.0)
+                    })?;
                 }
             }
 

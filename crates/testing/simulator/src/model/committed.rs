@@ -1,17 +1,16 @@
 //! Checks that committed records are identical on all nodes and never become uncommitted. This applies to topic
 //! partitions and to the metadata log (invariants I5 and I9 in docs/internals/invariants.md).
 
-use super::PartitionKey;
 use raft_runtime::QuorumStatus;
 use std::collections::BTreeMap;
-use types::{LeaderEpoch, NodeId, Offset};
+use types::{LeaderEpoch, NodeId, Offset, TopicIdPartition};
 
 /// The records that nodes have considered committed.
 #[derive(Debug, Default)]
 pub(crate) struct CommittedRecords {
     /// For each partition, maps every high watermark observed on a replica to the leader epoch of the last record below
     /// that high watermark.
-    epochs: BTreeMap<PartitionKey, BTreeMap<Offset, LeaderEpoch>>,
+    epochs: BTreeMap<TopicIdPartition, BTreeMap<Offset, LeaderEpoch>>,
     /// The last quorum status of each running node.
     quorum_statuses: BTreeMap<NodeId, QuorumStatus>,
     /// The highest end offset that each node's metadata log has reached.
@@ -26,7 +25,7 @@ impl CommittedRecords {
     /// with the same epoch at an offset are identical up to that offset.
     pub(crate) fn check_replica(
         &mut self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         end: Offset,
         epoch: LeaderEpoch,
     ) -> Result<(), String> {

@@ -3,11 +3,10 @@
 //! - The metadata quorum (I9) and each partition have at most one leader per epoch.
 //! - A leader has all acknowledged records (I2).
 
-use super::PartitionKey;
 use metadata::PartitionRegistration;
 use server::PartitionView;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{NodeId, Offset};
+use types::{NodeId, Offset, TopicIdPartition};
 
 /// The leaders observed so far.
 #[derive(Debug, Default)]
@@ -15,12 +14,12 @@ pub(crate) struct ObservedLeaders {
     /// The active controller of each quorum epoch.
     controllers: BTreeMap<i32, NodeId>,
     /// The leader epoch and machine index of each partition's latest leader.
-    leaders: BTreeMap<PartitionKey, (i32, usize)>,
+    leaders: BTreeMap<TopicIdPartition, (i32, usize)>,
     /// The partition and machine index of each former leader that has not learned of its successor.
-    former_leaders: BTreeSet<(PartitionKey, usize)>,
+    former_leaders: BTreeSet<(TopicIdPartition, usize)>,
     election_count: u64,
     /// The target replicas of each partition's last acknowledged reassignment.
-    pub(crate) reassignments: BTreeMap<PartitionKey, Vec<i32>>,
+    pub(crate) reassignments: BTreeMap<TopicIdPartition, Vec<i32>>,
 }
 
 impl ObservedLeaders {
@@ -30,12 +29,12 @@ impl ObservedLeaders {
     }
 
     /// Returns a partition's latest leader epoch, or -1.
-    pub(crate) fn leader_epoch(&self, key: PartitionKey) -> i32 {
+    pub(crate) fn leader_epoch(&self, key: TopicIdPartition) -> i32 {
         self.leaders.get(&key).map_or(-1, |(epoch, _)| *epoch)
     }
 
     /// Returns whether a former leader of a partition may still serve requests.
-    pub(crate) fn has_former_leader(&self, key: PartitionKey) -> bool {
+    pub(crate) fn has_former_leader(&self, key: TopicIdPartition) -> bool {
         let mut former = self.former_leaders.range((key, 0)..=(key, usize::MAX));
         former.next().is_some()
     }
@@ -43,7 +42,7 @@ impl ObservedLeaders {
     /// Returns whether a partition's replicas match its last reassignment, including their order.
     pub(crate) fn matches_reassignment(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &PartitionRegistration,
     ) -> bool {
         let is = |target: &Vec<i32>| {
@@ -81,7 +80,7 @@ impl ObservedLeaders {
     pub(crate) fn check_partition(
         &mut self,
         at: usize,
-        key: PartitionKey,
+        key: TopicIdPartition,
         view: &PartitionView,
         acknowledged_end: Offset,
     ) -> Result<(), String> {

@@ -4,12 +4,12 @@
 //! Scenarios are detected without instrumenting the nodes, from the partition and quorum state that they report after
 //! each simulation step.
 
-use super::PartitionKey;
+use crate::partition_keys::partition_key;
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use types::{LeaderEpoch, NodeId, Offset, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid};
 
 /// A risky scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,12 +134,12 @@ const MAX_QUORUM_LOG_LINES: usize = 80;
 #[derive(Debug, Default)]
 pub(crate) struct ScenarioDetector {
     pub(crate) counts: ScenarioCounts,
-    replicas: BTreeMap<(usize, PartitionKey), ObservedReplica>,
+    replicas: BTreeMap<(usize, TopicIdPartition), ObservedReplica>,
     /// The latest leader epoch of each partition, and the leader's log end offset when it was elected.
-    latest_elections: BTreeMap<PartitionKey, (LeaderEpoch, Offset)>,
-    high_watermarks: BTreeMap<PartitionKey, Offset>,
+    latest_elections: BTreeMap<TopicIdPartition, (LeaderEpoch, Offset)>,
+    high_watermarks: BTreeMap<TopicIdPartition, Offset>,
     controllers: BTreeMap<usize, ObservedController>,
-    partitions: BTreeMap<PartitionKey, PartitionRegistration>,
+    partitions: BTreeMap<TopicIdPartition, PartitionRegistration>,
     /// The last inspected metadata image of each node.
     images: BTreeMap<usize, Arc<MetadataImage>>,
     /// A log of changes to each node's view of the quorum.
@@ -153,7 +153,7 @@ impl ScenarioDetector {
     pub(crate) fn was_fully_truncated(
         &self,
         at: usize,
-        key: PartitionKey,
+        key: TopicIdPartition,
         view: &PartitionView,
     ) -> bool {
         // An ordinary deletion never passes the high watermark.
@@ -164,7 +164,12 @@ impl ScenarioDetector {
         has_jumped && view.log_start == view.log_end && !view.is_local_leader
     }
 
-    pub(crate) fn observe_replica(&mut self, at: usize, key: PartitionKey, view: &PartitionView) {
+    pub(crate) fn observe_replica(
+        &mut self,
+        at: usize,
+        key: TopicIdPartition,
+        view: &PartitionView,
+    ) {
         self.counts.record_if(
             self.was_fully_truncated(at, key, view),
             RiskyScenario::FollowerFullyTruncated,
@@ -339,7 +344,7 @@ impl ScenarioDetector {
         }
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
-                let key = (topic.id(), index);
+                let key = partition_key(topic.id(), index);
                 let Some(before) = self.partitions.get(&key) else {
                     self.partitions.insert(key, partition.clone());
                     continue;

@@ -2,10 +2,9 @@
 //! delivered a limited number of times, and is never redelivered after it is accepted or rejected. No record is
 //! skipped.
 
-use super::PartitionKey;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use types::MonotonicTime;
+use types::{MonotonicTime, TopicIdPartition};
 
 /// The acquisition lock duration in milliseconds (`group.share.record.lock.duration.ms`).
 pub(crate) const LOCK_MS: i64 = 1_000;
@@ -49,7 +48,7 @@ struct ShareRecordState {
 /// The records of the group, by partition and offset.
 #[derive(Debug, Default)]
 pub(crate) struct ShareGroupModel {
-    records: BTreeMap<(PartitionKey, i64), ShareRecordState>,
+    records: BTreeMap<(TopicIdPartition, i64), ShareRecordState>,
     /// The number of lost ShareFetch responses. Each may have used up a delivery attempt.
     lost_responses: i16,
     /// The time by which the broker should be able to deliver every remaining record. Until then, a record that a
@@ -61,7 +60,7 @@ impl ShareGroupModel {
     /// Checks and records that a member acquired offsets `first..=last` with delivery count `deliveries`.
     pub(crate) fn on_acquired(
         &mut self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         (first, last, deliveries): (i64, i64, i16),
         member: usize,
         fetch: ShareFetchContext,
@@ -109,7 +108,13 @@ impl ShareGroupModel {
     }
 
     /// Records that a member sent an acknowledgement. `is_done` is `false` for a release.
-    pub(crate) fn on_ack_sent(&mut self, key: PartitionKey, first: i64, last: i64, is_done: bool) {
+    pub(crate) fn on_ack_sent(
+        &mut self,
+        key: TopicIdPartition,
+        first: i64,
+        last: i64,
+        is_done: bool,
+    ) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.acquisition = None;
             record.is_accept_or_reject_sent |= is_done;
@@ -119,7 +124,7 @@ impl ShareGroupModel {
     /// Records that the broker confirmed an accept or reject.
     pub(crate) fn on_ack_confirmed(
         &mut self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         (first, last): (i64, i64),
         step: u64,
     ) {
@@ -160,7 +165,7 @@ impl ShareGroupModel {
     /// Checks that each record in `offsets` was accepted or rejected, or reached the delivery limit.
     pub(super) fn check_completed(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         offsets: Range<i64>,
     ) -> Result<(), String> {
         for offset in offsets {

@@ -4,8 +4,9 @@
 use super::Simulation;
 use crate::clients::ADMIN_CLIENT_INDEX;
 use crate::machine::Machine;
-use crate::model::{PartitionKey, RiskyScenario};
+use crate::model::RiskyScenario;
 use crate::options::REPLICA_MOVER_CLIENT_INDEX;
+use crate::partition_keys::{key_of, partition_key};
 use network::{PeerAddress, PeerRequest};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use protocol::messages::delete_records_request::DeleteRecordsRequest;
@@ -31,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{Clock, NodeId, Offset, Uuid};
+use types::{Clock, NodeId, Offset, TopicIdPartition, Uuid};
 
 /// The timeout for a controlled shutdown, in milliseconds. Shorter than in production, because runs are short.
 const SHUTDOWN_TIMEOUT_MS: i64 = 2_000;
@@ -145,14 +146,21 @@ impl RequestTarget {
     }
 
     /// Returns the partition whose leader is the destination, according to the metadata of `broker`.
-    fn partition(&self, broker: &SteppedNode) -> Option<PartitionKey> {
+    fn partition(&self, broker: &SteppedNode) -> Option<TopicIdPartition> {
         match self {
-            RequestTarget::Leader(id, index) => Some((*id, *index)),
+            RequestTarget::Leader(id, index) => Some(partition_key(*id, *index)),
             RequestTarget::LeaderOf(name, index) => {
-                Some((broker.metadata().topics().by_name(name)?.id(), *index))
+                let topic_id = broker.metadata().topics().by_name(name)?.id();
+                Some(partition_key(topic_id, *index))
             }
-            RequestTarget::Group(id) => broker.coordinator_partition(false, id),
-            RequestTarget::Transactions(id) => broker.coordinator_partition(true, id),
+            RequestTarget::Group(id) => {
+                let (topic_id, index) = broker.coordinator_partition(false, id)?;
+                Some(partition_key(topic_id, index))
+            }
+            RequestTarget::Transactions(id) => {
+                let (topic_id, index) = broker.coordinator_partition(true, id)?;
+                Some(partition_key(topic_id, index))
+            }
             RequestTarget::Any => None,
         }
     }
@@ -184,7 +192,10 @@ impl Simulation {
         }
         let key = target.partition(broker)?;
         let image = broker.metadata();
-        let partition = image.topics().by_id(key.0)?.partition(key.1)?;
+        let partition = image
+            .topics()
+            .by_id(key.topic_id)?
+            .partition(key.partition.0)?;
         let reported = (partition.leader_epoch, partition.leader);
         let known = self.known_leaders.entry((client, key)).or_insert(reported);
         *known = reported.max(*known);
@@ -372,7 +383,7 @@ impl Simulation {
 
     /// Returns the partitions that have no leader because every replica eligible to lead has lost its disk. Only an
     /// unclean election by an operator can recover these partitions.
-    pub(super) fn leaderless_partitions(&self) -> BTreeSet<PartitionKey> {
+    pub(super) fn leaderless_partitions(&self) -> BTreeSet<TopicIdPartition> {
         let Some(image) = self
             .running_nodes()
             .find_map(|at| Some(self.machines[at].node.as_ref()?.metadata()))
@@ -389,7 +400,7 @@ impl Simulation {
                 if partition.leader == NodeId::NONE
                     && first.is_some_and(|nodes| nodes.iter().all(was_wiped))
                 {
-                    stranded.insert((topic.id(), index));
+                    stranded.insert(partition_key(topic.id(), index));
                 }
             }
         }
@@ -444,7 +455,7 @@ impl Simulation {
     /// Like [`Simulation::unconverged_reason`], but ignores the partitions listed in `spared`.
     pub(super) fn unconverged_reason_except(
         &self,
-        spared: &BTreeSet<PartitionKey>,
+        spared: &BTreeSet<TopicIdPartition>,
     ) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0]
@@ -471,7 +482,7 @@ impl Simulation {
                     let is_moving = !partition.adding.is_empty() || !partition.removing.is_empty();
                     let is_short = partition.isr.len() < partition.replicas.len()
                         || partition.leader == NodeId::NONE;
-                    let key = (topic.id(), index);
+                    let key = partition_key(topic.id(), index);
                     // The balancer may have moved a partition after the last reassignment that a client requested.
                     let is_assigned = self.options.has_balancer()
                         || self.model.replicas.matches_reassignment(key, partition);
@@ -495,21 +506,18 @@ impl Simulation {
     fn find_replica_mismatch(
         &self,
         machines: Range<usize>,
-        spared: &BTreeSet<PartitionKey>,
+        spared: &BTreeSet<TopicIdPartition>,
     ) -> Option<String> {
         let image = self.machines[machines.start].node.as_ref()?.metadata();
-        let mut views: BTreeMap<PartitionKey, Vec<(usize, PartitionView)>> = BTreeMap::new();
+        let mut views: BTreeMap<TopicIdPartition, Vec<(usize, PartitionView)>> = BTreeMap::new();
         for (at, node) in machines.filter_map(|at| Some((at, self.machines[at].node.as_ref()?))) {
             for view in node.partitions() {
-                views
-                    .entry((view.topic_id, view.partition.partition.0))
-                    .or_default()
-                    .push((at, view));
+                views.entry(key_of(&view)).or_default().push((at, view));
             }
         }
         for (id, topic) in image.topics().iter().map(|topic| (topic.id(), topic)) {
             for (index, partition) in topic.partitions_from(0) {
-                let replica_views = views.remove(&(id, index)).unwrap_or_default();
+                let replica_views = views.remove(&partition_key(id, index)).unwrap_or_default();
                 let nodes: BTreeSet<i32> =
                     replica_views.iter().map(|(at, _)| *at as i32 + 1).collect();
                 let assigned: BTreeSet<i32> =
@@ -518,7 +526,9 @@ impl Simulation {
                     .iter()
                     .flat_map(|(_, view)| [view.log_end, view.high_watermark])
                     .collect();
-                if (nodes != assigned || ends.len() > 1) && !spared.contains(&(id, index)) {
+                if (nodes != assigned || ends.len() > 1)
+                    && !spared.contains(&partition_key(id, index))
+                {
                     return Some(format!(
                         "{}-{index} has metadata {partition:?}, but its replicas are {replica_views:?}",
                         topic.name()

@@ -19,6 +19,7 @@ mod slow_link;
 use super::Simulation;
 use super::actions::Action;
 use crate::options::{Degradation, Options, RngSubsystem, subsystem_rng};
+use crate::partition_keys::partition_key;
 use slow_disk::SlowDisk;
 use std::sync::Arc;
 use types::{Clock, NodeId, SeededRng};
@@ -239,7 +240,7 @@ impl Simulation {
             for (index, partition) in topic.partitions_from(0) {
                 let must_be_in_sync = partition.replicas.contains(&node_id(at))
                     && !partition.adding.contains(&node_id(at))
-                    && !stranded.contains(&(topic.id(), index));
+                    && !stranded.contains(&partition_key(topic.id(), index));
                 if must_be_in_sync && !partition.isr.contains(&node_id(at)) {
                     return Some(format!(
                         "its replica of {}-{index} is not in sync: {partition:?}",

@@ -3,12 +3,12 @@
 //! cache, those checks took 80% of the run time.
 
 use crate::machine::Machine;
-use crate::model::PartitionKey;
+use crate::partition_keys::key_of;
 use metadata::MetadataImage;
 use raft_runtime::{QuorumStatus, ReplicaStatus};
 use server::PartitionView;
 use std::sync::Arc;
-use types::Offset;
+use types::{Offset, TopicIdPartition};
 
 /// The parts of a node's state that the invariant checks read.
 pub(super) struct NodeObservation {
@@ -38,7 +38,7 @@ impl AffectedNodes {
 enum Changes {
     Nothing,
     /// The state of the quorum may have changed, and that of these partitions has.
-    Partitions(Vec<PartitionKey>),
+    Partitions(Vec<TopicIdPartition>),
     Anything,
 }
 
@@ -145,10 +145,6 @@ impl Changes {
             (Changes::Nothing, more) | (_, more @ Changes::Anything) => *self = more,
         }
     }
-}
-
-pub(super) fn key_of(view: &PartitionView) -> PartitionKey {
-    (view.topic_id, view.partition.partition.0)
 }
 
 impl NodeObservation {

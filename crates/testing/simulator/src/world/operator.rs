@@ -3,7 +3,7 @@
 use super::Simulation;
 use crate::application::{SimProcess, retry_until_ok};
 use crate::machine::Machine;
-use crate::model::PartitionKey;
+use crate::partition_keys::key_of;
 use crate::swarm::Factor;
 use admin_tools::{HealthProblem, HealthSeverity};
 use client::{Admin, ClientOptions, ConfigResource, Isolation};
@@ -12,7 +12,7 @@ use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{Clock, NodeId, Offset};
+use types::{Clock, NodeId, Offset, TopicIdPartition};
 
 /// The number of the machine that runs the operator's commands. It is higher than that of any node.
 const OPERATOR_MACHINE: usize = 20;
@@ -41,7 +41,7 @@ impl Simulation {
     }
 
     /// Works like [`Simulation::check_recovery_by_operator`], for the given partitions without a leader.
-    pub(super) async fn recover_as_suggested(&mut self, leaderless: &BTreeSet<PartitionKey>) {
+    pub(super) async fn recover_as_suggested(&mut self, leaderless: &BTreeSet<TopicIdPartition>) {
         if self.model.first_violation().is_none() && !leaderless.is_empty() {
             self.elect_leaders_as_suggested(leaderless).await;
         }
@@ -71,7 +71,7 @@ impl Simulation {
     }
 
     /// Checks that the health report names each leaderless partition and suggests an election, and runs that election.
-    async fn elect_leaders_as_suggested(&mut self, leaderless: &BTreeSet<PartitionKey>) {
+    async fn elect_leaders_as_suggested(&mut self, leaderless: &BTreeSet<TopicIdPartition>) {
         let Some(problems) = self.check_health().await else {
             return;
         };
@@ -80,11 +80,12 @@ impl Simulation {
         };
 
         let mut partitions = Vec::new();
-        for &(topic_id, index) in leaderless {
-            let Some(topic) = image.topics().by_id(topic_id) else {
+        for key in leaderless {
+            let Some(topic) = image.topics().by_id(key.topic_id) else {
                 continue;
             };
 
+            let index = key.partition.0;
             let subject = format!("{}-{index}", topic.name());
             if !problems
                 .iter()
@@ -206,10 +207,10 @@ impl Simulation {
     }
 
     /// Returns the highest high watermark of each partition's replicas on running nodes.
-    pub(super) fn highest_high_watermarks(&self) -> BTreeMap<PartitionKey, Offset> {
+    pub(super) fn highest_high_watermarks(&self) -> BTreeMap<TopicIdPartition, Offset> {
         let mut highest = BTreeMap::new();
         for view in self.replica_views() {
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(&view);
             let offset = highest.entry(key).or_insert(Offset::ZERO);
             *offset = view.high_watermark.max(*offset);
         }

@@ -6,8 +6,9 @@ use super::{Simulation, tiered_storage};
 use crate::application::SimStreamsApplication;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, parse_records_from, sessionless_fetch};
 use crate::connection::SimConnection;
-use crate::model::{PartitionKey, TopicChange};
+use crate::model::TopicChange;
 use crate::options::Options;
+use crate::partition_keys::{key_of, partition_key};
 use crate::swarm::Factor;
 use crate::topics::is_compacted;
 use protocol::frame;
@@ -21,7 +22,7 @@ use protocol::wire::{Decode, Encode, Reader, Records, Request};
 use server::SteppedNode;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ErrorCode, Offset};
+use types::{ErrorCode, Offset, TopicIdPartition};
 
 /// The index of the client that performs the final verification.
 const VERIFIER_CLIENT_INDEX: usize = 99;
@@ -290,7 +291,7 @@ impl Simulation {
     /// Ends a run in which the partitions in `stranded` cannot elect a leader without an operator's help. Clients may
     /// be stuck waiting for those partitions, but all other partitions must converge and contain all acknowledged
     /// records.
-    async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<PartitionKey>) {
+    async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<TopicIdPartition>) {
         self.model.event_counts.leaderless_runs += 1;
         self.stop_store_faults();
         for _ in 0..MAX_CONVERGE_ITERATIONS {
@@ -311,8 +312,8 @@ impl Simulation {
     /// Adds the tiered partitions to `stranded` if it has a part of their remote log metadata.
     pub(super) fn with_dependent_partitions(
         &self,
-        mut stranded: BTreeSet<PartitionKey>,
-    ) -> BTreeSet<PartitionKey> {
+        mut stranded: BTreeSet<TopicIdPartition>,
+    ) -> BTreeSet<TopicIdPartition> {
         let Some(image) = self.newest_metadata() else {
             return stranded;
         };
@@ -321,7 +322,7 @@ impl Simulation {
             .topics()
             .by_name(remote_log::METADATA_TOPIC)
             .map(|topic| topic.id());
-        if stranded.iter().any(|(id, _)| Some(*id) == metadata_id) {
+        if stranded.iter().any(|key| Some(key.topic_id) == metadata_id) {
             for topic in image
                 .topics()
                 .iter()
@@ -330,7 +331,7 @@ impl Simulation {
                 stranded.extend(
                     topic
                         .partitions_from(0)
-                        .map(|(index, _)| (topic.id(), index)),
+                        .map(|(index, _)| partition_key(topic.id(), index)),
                 );
             }
         }
@@ -385,7 +386,7 @@ impl Simulation {
     }
 
     /// Reads and validates all partitions except the `spared` ones.
-    async fn verify_partitions(&mut self, spared: &BTreeSet<PartitionKey>) {
+    async fn verify_partitions(&mut self, spared: &BTreeSet<TopicIdPartition>) {
         let topics: Vec<(String, types::Uuid, i32)> = self
             .model
             .topics
@@ -394,10 +395,13 @@ impl Simulation {
             .collect();
         for (name, id, partitions) in &topics {
             for index in 0..*partitions {
-                if !self.model.log_model_mut((*id, index)).is_being_deleted
-                    && !spared.contains(&(*id, index))
+                if !self
+                    .model
+                    .log_model_mut(partition_key(*id, index))
+                    .is_being_deleted
+                    && !spared.contains(&partition_key(*id, index))
                 {
-                    self.verify_partition((*id, index)).await;
+                    self.verify_partition(partition_key(*id, index)).await;
                     if self.is_cluster() {
                         self.model.record_if_violation(
                             self.match_logs(&format!("{name}-{index}"), Offset(i64::MAX)),
@@ -409,26 +413,23 @@ impl Simulation {
     }
 
     /// Returns the highest log start offset among a partition's replicas.
-    fn max_log_start(&self, key: PartitionKey) -> i64 {
+    fn max_log_start(&self, key: TopicIdPartition) -> i64 {
         let views = self
             .machines
             .iter()
             .filter_map(|machine| machine.node.as_ref())
             .flat_map(SteppedNode::partitions);
-        let replicas = views.filter(|view| (view.topic_id, view.partition.partition.0) == key);
+        let replicas = views.filter(|view| key_of(view) == key);
         replicas.map(|view| view.log_start.0).max().unwrap_or(0)
     }
 
-    async fn verify_partition(&mut self, key: PartitionKey) {
+    async fn verify_partition(&mut self, key: TopicIdPartition) {
         let views = self
             .machines
             .iter()
             .filter_map(|machine| machine.node.as_ref())
             .flat_map(SteppedNode::partitions);
-        let Some(view) = views
-            .into_iter()
-            .find(|view| (view.topic_id, view.partition.partition.0) == key)
-        else {
+        let Some(view) = views.into_iter().find(|view| key_of(view) == key) else {
             return self
                 .model
                 .record_violation(format!("{key:?} no longer exists"));

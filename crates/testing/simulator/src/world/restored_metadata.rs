@@ -4,7 +4,7 @@
 
 use super::Simulation;
 use crate::machine::Machine;
-use crate::model::PartitionKey;
+use crate::partition_keys::{key_of, partition_key};
 use crate::swarm::Factor;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use raft_runtime::{METADATA_DIR, MetadataCopy};
@@ -13,7 +13,7 @@ use server::PartitionView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use types::{Clock, NodeId, Offset};
+use types::{Clock, NodeId, Offset, TopicIdPartition};
 
 /// How long the nodes run on the old metadata, in milliseconds. It spans several elections and broker sessions.
 const UNNOTICED_MS: i64 = 3_000;
@@ -199,7 +199,7 @@ impl Simulation {
     }
 
     /// Returns the partitions that do not elect a leader by themselves.
-    async fn wait_for_elections(&mut self) -> BTreeSet<PartitionKey> {
+    async fn wait_for_elections(&mut self) -> BTreeSet<TopicIdPartition> {
         let deadline = self.clock.monotonic().plus_millis(ELECTION_WAIT_MS);
         loop {
             let mut leaderless = BTreeSet::new();
@@ -210,7 +210,7 @@ impl Simulation {
             {
                 for (index, partition) in topic.partitions_from(0) {
                     if partition.leader == NodeId::NONE {
-                        leaderless.insert((topic.id(), index));
+                        leaderless.insert(partition_key(topic.id(), index));
                     }
                 }
             }
@@ -227,7 +227,7 @@ impl Simulation {
         let served = self.highest_high_watermarks();
 
         let lost = replicas.iter().find(|view| {
-            let key = (view.topic_id, view.partition.partition.0);
+            let key = key_of(view);
             let has_records = view.log_start < view.high_watermark;
             let is_served = served.get(&key) >= Some(&view.high_watermark);
 

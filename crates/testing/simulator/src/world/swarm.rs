@@ -2,6 +2,7 @@
 
 use super::Simulation;
 use crate::options::{Degradation, RngSubsystem, instance_rng};
+use crate::partition_keys::partition_key;
 use crate::swarm::{Factor, Factors};
 use backup::BackupName;
 use server::SteppedNode;
@@ -158,7 +159,7 @@ impl Simulation {
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 let is_moving = !partition.adding.is_empty() || !partition.removing.is_empty();
-                let key = (topic.id(), index);
+                let key = partition_key(topic.id(), index);
                 if !is_moving && !self.model.replicas.matches_reassignment(key, partition) {
                     return true;
                 }

@@ -4,6 +4,7 @@
 use super::Simulation;
 use crate::clients::{committed_fetch, committed_records};
 use crate::options::TXN_TOPIC_CLIENT_INDEXES;
+use crate::partition_keys::partition_key;
 use crate::topics::TXN_OUTPUT_TOPIC;
 use protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -118,7 +119,7 @@ impl Simulation {
         for partition in (0..partitions).filter(|index| !is_hosted_elsewhere(*index)) {
             let (mut at, mut all) = (0, Vec::new());
             for _ in 0..MAX_FETCHES {
-                let request = committed_fetch((topic_id, partition), -1, at);
+                let request = committed_fetch(partition_key(topic_id, partition), -1, at);
                 let fetched = self.send_to_and_wait::<FetchRequest<'_>, _>(
                     Some(broker),
                     16,

@@ -3,17 +3,17 @@
 
 use super::{LIVENESS_LIMIT_MS, node_id};
 use crate::clients::STATIC_TOPICS;
-use crate::model::{PartitionKey, ReplicaDamage};
+use crate::model::ReplicaDamage;
 use crate::options::REPLICA_MOVER_CLIENT_INDEX;
+use crate::partition_keys::key_of;
 use crate::topics::is_compacted;
 use crate::world::Simulation;
-use crate::world::observations::key_of;
 use partition_log::{Disk, checkpoint_name};
 use record::Batches;
 use server::PartitionView;
 use std::ops::Range;
 use std::path::Path;
-use types::Clock;
+use types::{Clock, TopicIdPartition};
 
 /// The positions of a batch's base offset and leader epoch. Only a comparison with other data reveals damage there.
 const UNCHECKED_HEADER_BYTES: [Range<usize>; 2] = [0..8, 12..16];
@@ -136,7 +136,7 @@ impl Simulation {
             let partition = image
                 .topics()
                 .by_id(view.topic_id)
-                .and_then(|topic| topic.partition(key_of(view).1));
+                .and_then(|topic| topic.partition(key_of(view).partition.0));
             let has_copies = partition.is_some_and(|partition| {
                 partition.replicas.len() > 1
                     && partition.isr.len() == partition.replicas.len()
@@ -289,14 +289,14 @@ impl Simulation {
     }
 
     /// Returns why the replica of partition `key` on machine `at` does not count as repaired.
-    fn repair_problem(&self, at: usize, key: PartitionKey) -> Option<String> {
+    fn repair_problem(&self, at: usize, key: TopicIdPartition) -> Option<String> {
         let Some(node) = &self.machines[at].node else {
             return Some("the node is down".to_owned());
         };
 
         let image = node.metadata();
-        let topic = image.topics().by_id(key.0);
-        let Some(partition) = topic.and_then(|topic| topic.partition(key.1)) else {
+        let topic = image.topics().by_id(key.topic_id);
+        let Some(partition) = topic.and_then(|topic| topic.partition(key.partition.0)) else {
             return Some("the node does not know the partition".to_owned());
         };
 

@@ -4,15 +4,15 @@
 
 use super::{LIVENESS_LIMIT_MS, node_id};
 use crate::machine::unclean_recovery_timeout_ms;
-use crate::model::PartitionKey;
+use crate::partition_keys::{key_of, partition_key};
 use crate::swarm::Factor;
 use crate::world::Simulation;
 use metadata::PartitionRegistration;
 use std::collections::{BTreeMap, BTreeSet};
-use types::NodeId;
+use types::{NodeId, TopicIdPartition};
 
 /// For each partition, the members of its ISR that have survived the outage.
-type Survivors = BTreeMap<PartitionKey, Vec<Survivor>>;
+type Survivors = BTreeMap<TopicIdPartition, Vec<Survivor>>;
 
 /// A replica that was in the ISR just before the outage.
 struct Survivor {
@@ -99,7 +99,7 @@ impl Simulation {
                     was_being_added: partition.adding.contains(&node),
                 });
 
-                survivors.insert((topic.id(), index), members.collect());
+                survivors.insert(partition_key(topic.id(), index), members.collect());
             }
         }
         survivors
@@ -131,14 +131,12 @@ impl Simulation {
         }
 
         let leaders = self.replica_views().filter(|view| view.is_local_leader);
-        let served: BTreeSet<PartitionKey> = leaders
-            .map(|view| (view.topic_id, view.partition.partition.0))
-            .collect();
+        let served: BTreeSet<TopicIdPartition> = leaders.map(|view| key_of(&view)).collect();
 
         let image = self.newest_metadata()?;
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
-                let key = (topic.id(), index);
+                let key = partition_key(topic.id(), index);
 
                 let mut members = survivors.get(&key).into_iter().flatten();
                 let has_survivor = members.any(|member| member.remains_in(partition));

@@ -2,12 +2,11 @@
 //! partition is blocked, and must pass again once the fault is lifted.
 
 use super::slow_disk::SlowDisk;
-use crate::model::PartitionKey;
+use crate::partition_keys::{key_of, partition_key};
 use crate::swarm::Factor;
 use crate::world::Simulation;
-use crate::world::observations::key_of;
 use std::collections::BTreeMap;
-use types::{Clock, MonotonicTime, Offset};
+use types::{Clock, MonotonicTime, Offset, TopicIdPartition};
 
 /// The time within which the health check must notice a blocked partition, in milliseconds. With the timeouts of the
 /// simulated nodes, the longest of the times in `docs/book/recovery.md` is that of a lagging controller.
@@ -27,7 +26,7 @@ enum LastingFault {
 
 /// The partitions that cannot commit, each with its high watermark and the time since which it has been blocked there.
 #[derive(Default)]
-struct BlockedPartitions(BTreeMap<PartitionKey, (Offset, MonotonicTime)>);
+struct BlockedPartitions(BTreeMap<TopicIdPartition, (Offset, MonotonicTime)>);
 
 impl BlockedPartitions {
     fn observe(&mut self, world: &Simulation) {
@@ -44,7 +43,7 @@ impl BlockedPartitions {
     }
 
     /// Returns a partition that a health check which starts at `time` must know to be blocked.
-    fn find_detectable_at(&self, time: MonotonicTime) -> Option<PartitionKey> {
+    fn find_detectable_at(&self, time: MonotonicTime) -> Option<TopicIdPartition> {
         let mut partitions = self.0.iter();
         let (key, _) =
             partitions.find(|(_, (_, since))| since.plus_millis(DETECTION_MS) <= time)?;
@@ -144,7 +143,7 @@ impl Simulation {
     }
 
     /// Returns the highest high watermark of each partition that has no leader which is ready to commit a new record.
-    fn blocked_partitions(&self) -> BTreeMap<PartitionKey, Offset> {
+    fn blocked_partitions(&self) -> BTreeMap<TopicIdPartition, Offset> {
         let Some(image) = self.newest_metadata() else {
             return BTreeMap::new();
         };
@@ -153,7 +152,7 @@ impl Simulation {
         let high_watermarks = self.highest_high_watermarks();
         for topic in image.topics().iter() {
             for (index, _) in topic.partitions_from(0) {
-                let key = (topic.id(), index);
+                let key = partition_key(topic.id(), index);
                 blocked.insert(
                     key,
                     high_watermarks.get(&key).copied().unwrap_or(Offset::ZERO),
@@ -176,7 +175,8 @@ impl Simulation {
                 .flat_map(|node| node.partitions())
             {
                 let topic = image.topics().by_id(view.topic_id);
-                let Some(partition) = topic.and_then(|topic| topic.partition(key_of(&view).1))
+                let Some(partition) =
+                    topic.and_then(|topic| topic.partition(key_of(&view).partition.0))
                 else {
                     continue;
                 };

@@ -2,9 +2,9 @@
 //! all of its records.
 
 use crate::model::ReplicaDamage;
+use crate::partition_keys::key_of;
 use crate::swarm::Factor;
 use crate::world::Simulation;
-use crate::world::observations::key_of;
 use partition::partition::Partition;
 use server::PartitionView;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -62,7 +62,10 @@ impl Simulation {
     }
 
     fn replica(&self, at: usize, view: &PartitionView) -> Option<Arc<Partition>> {
-        let (topic_id, index) = key_of(view);
-        self.machines[at].node.as_ref()?.partition(topic_id, index)
+        let key = key_of(view);
+        self.machines[at]
+            .node
+            .as_ref()?
+            .partition(key.topic_id, key.partition.0)
     }
 }

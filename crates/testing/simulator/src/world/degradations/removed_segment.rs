@@ -1,10 +1,10 @@
 //! An episode in which an operator removes a closed segment from a stopped replica. The replica must be repaired.
 
 use crate::model::ReplicaDamage;
+use crate::partition_keys::key_of;
 use crate::swarm::Factor;
 use crate::topics::is_compacted;
 use crate::world::Simulation;
-use crate::world::observations::key_of;
 use partition_log::Disk;
 use record::Batches;
 use server::PartitionView;

@@ -1,11 +1,11 @@
 //! An episode in which all traffic between one machine and the others is slow.
 
 use crate::machine::slow_link::SlowLink;
-use crate::model::PartitionKey;
+use crate::partition_keys::key_of;
 use crate::world::Simulation;
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
-use types::Offset;
+use types::{Offset, TopicIdPartition};
 
 /// The lowest bandwidth, which is also the lowest for which the metadata quorum is designed.
 const MIN_BYTES_PER_SEC: u64 = 32 << 10;
@@ -66,12 +66,12 @@ impl Simulation {
     }
 
     /// Returns the log end offsets of the partitions that node `at` leads, or of those that it does not lead.
-    fn log_ends(&self, at: usize, is_leader: bool) -> BTreeMap<PartitionKey, Offset> {
+    fn log_ends(&self, at: usize, is_leader: bool) -> BTreeMap<TopicIdPartition, Offset> {
         let views = self.machines[at]
             .node
             .iter()
             .flat_map(SteppedNode::partitions);
-        let end = |view: PartitionView| ((view.topic_id, view.partition.partition.0), view.log_end);
+        let end = |view: PartitionView| (key_of(&view), view.log_end);
         views
             .filter(|view| view.is_local_leader == is_leader)
             .map(end)

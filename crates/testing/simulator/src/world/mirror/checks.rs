@@ -7,6 +7,7 @@ use super::history::{History, PartitionHistory, Record, name_of};
 use super::workload::{self, INPUT, Journal, OUTPUT, TRANSFORMER_GROUP};
 use super::{Cluster, Cutover};
 use crate::clients::{committed_fetch, committed_records};
+use crate::partition_keys::key_of;
 use crate::topics::is_compacted;
 use crate::world::Simulation;
 use crate::world::degradations::LIVENESS_LIMIT_MS;
@@ -167,7 +168,7 @@ impl Simulation {
         view: &PartitionView,
         visible: &BTreeMap<i64, Record>,
     ) -> Result<(), String> {
-        let key = (view.topic_id, view.partition.partition.0);
+        let key = key_of(view);
         let (mut start, mut position, mut received) =
             (view.log_start.0, view.log_start.0, Vec::new());
         let deadline = self.clock.monotonic().plus_millis(LIVENESS_LIMIT_MS);
