@@ -2,6 +2,7 @@
 
 use crate::format::{Backup, Configs, Coverage, PartitionBackup, TopicBackup};
 use crate::recovery::RecoveredLog;
+use config::{TopicKey, topic_keys};
 use remote_log::RemoteTopicPartition;
 use remote_log::layout::{LOG_SUFFIX, MANIFEST_SUFFIX, SegmentDirectory};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,10 +67,10 @@ impl StoredTopic {
     #[must_use]
     pub fn to_backup(&self) -> TopicBackup {
         let configs = [
-            ("cleanup.policy", "delete"),
-            ("remote.storage.enable", "true"),
-            ("retention.bytes", "-1"),
-            ("retention.ms", "-1"),
+            (topic_keys::CLEANUP_POLICY.name(), "delete"),
+            (topic_keys::REMOTE_STORAGE_ENABLE.name(), "true"),
+            (topic_keys::RETENTION_BYTES.name(), "-1"),
+            (topic_keys::RETENTION_MS.name(), "-1"),
         ];
 
         TopicBackup {
@@ -150,31 +151,33 @@ impl TopicBackup {
     /// tiered topic is copied if it is named like a repartition topic, but can be too large for that.
     #[must_use]
     pub fn needs_segments(&self, partition: &PartitionBackup, copy: &RecoveredLog) -> bool {
-        self.is_enabled("remote.storage.enable") && partition.missing_offsets(copy) > 0
+        self.is_enabled(topic_keys::REMOTE_STORAGE_ENABLE) && partition.missing_offsets(copy) > 0
     }
 
-    fn is_enabled(&self, config: &str) -> bool {
-        let value = self.configs.get(config);
-        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    fn is_enabled(&self, key: TopicKey<bool>) -> bool {
+        let value = self.configs.get(key.name());
+        value.and_then(|value| key.parse(value)) == Some(true)
     }
 
     /// Adds the tiered storage and the partitions that the topic has gained since the backup, according to its `stored`
     /// segments. Describes in `changes` what it adds, and why it leaves segments out.
     fn extend_to_stored(&mut self, stored: &StoredTopic, changes: &mut Vec<String>) {
         let name = &self.name;
-        let deletes_segments = self.is_enabled("remote.log.delete.on.disable");
+        let deletes_segments = self.is_enabled(topic_keys::REMOTE_LOG_DELETE_ON_DISABLE);
 
         match self.coverage {
             Coverage::Tiered | Coverage::TieredWithDelay => {}
             Coverage::NotTiered if !deletes_segments => {
                 self.coverage = Coverage::Tiered;
-                self.configs
-                    .insert("remote.storage.enable".to_owned(), "true".to_owned());
+                self.configs.insert(
+                    topic_keys::REMOTE_STORAGE_ENABLE.name().to_owned(),
+                    "true".to_owned(),
+                );
                 changes.push(format!(
                     "topic {name}: tiered storage was enabled after the backup; restoring the uploaded records"
                 ));
             }
-            Coverage::Copied if self.is_enabled("remote.storage.enable") => {
+            Coverage::Copied if self.is_enabled(topic_keys::REMOTE_STORAGE_ENABLE) => {
                 changes.push(format!(
                     "topic {name}: it was backed up as a repartition topic, so its segments in the bucket are restored \
                      only for partitions whose copy is incomplete"

@@ -2,7 +2,7 @@
 
 use crate::format::{Configs, TopicBackup};
 use crate::recovery::RecoveredLog;
-use config::{TopicConfig, validate_tiered_storage};
+use config::{TopicConfig, topic_keys, validate_tiered_storage};
 use types::ConfigError;
 
 /// The topic configs that limit how much of its log a topic retains.
@@ -13,27 +13,33 @@ pub const RETENTION_CONFIGS: [&str; 4] = [
     RETENTION_MS,
 ];
 
-const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
-const LOCAL_RETENTION_MS: &str = "local.retention.ms";
-const RETENTION_BYTES: &str = "retention.bytes";
-const RETENTION_MS: &str = "retention.ms";
+const LOCAL_RETENTION_BYTES: &str = topic_keys::LOCAL_RETENTION_BYTES.name();
+const LOCAL_RETENTION_MS: &str = topic_keys::LOCAL_RETENTION_MS.name();
+const RETENTION_BYTES: &str = topic_keys::RETENTION_BYTES.name();
+const RETENTION_MS: &str = topic_keys::RETENTION_MS.name();
 const UNLIMITED: &str = "-1";
 const SAME_AS_RETENTION: &str = "-2";
 
 /// The broker configs that determine which records a topic keeps by default, each with its topic config.
 const DEFAULTS: [(&str, &str); 5] = [
-    ("log.cleanup.policy", "cleanup.policy"),
+    ("log.cleanup.policy", topic_keys::CLEANUP_POLICY.name()),
     ("log.retention.bytes", RETENTION_BYTES),
     ("log.retention.ms", RETENTION_MS),
-    ("log.cleaner.delete.retention.ms", "delete.retention.ms"),
-    ("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
+    (
+        "log.cleaner.delete.retention.ms",
+        topic_keys::DELETE_RETENTION_MS.name(),
+    ),
+    (
+        "log.cleaner.min.compaction.lag.ms",
+        topic_keys::MIN_COMPACTION_LAG_MS.name(),
+    ),
 ];
 /// The configs of a tiered topic that must not exceed its retention, each with a value that never does.
 const WITHIN_RETENTION: [(&str, &str); 4] = [
     (LOCAL_RETENTION_MS, SAME_AS_RETENTION),
     (LOCAL_RETENTION_BYTES, SAME_AS_RETENTION),
-    ("remote.copy.lag.ms", "0"),
-    ("remote.copy.lag.bytes", "0"),
+    (topic_keys::REMOTE_COPY_LAG_MS.name(), "0"),
+    (topic_keys::REMOTE_COPY_LAG_BYTES.name(), "0"),
 ];
 
 /// Looks up a broker config.

@@ -7,9 +7,9 @@
 //! While automatic balancing is enabled, its rate applies to every other replica that a reassignment is adding. The
 //! balancer therefore sets no config that it would have to remove, or that could overwrite an operator's.
 
-use config::{NodeConfig, keys};
+use config::{NodeConfig, keys, topic_keys};
 use metadata::MetadataImage;
-use node_context::{BROKER_CONFIGS, DynamicConfig, TOPIC_CONFIGS, broker_config, quota_window};
+use node_context::{BROKER_CONFIGS, DynamicConfig, broker_config, quota_window};
 use parking_lot::Mutex;
 use quota::{Rate, RateWindow};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -182,11 +182,11 @@ fn is_listed(
     partition: &TopicPartition,
     broker: NodeId,
 ) -> bool {
-    let name = format!("{}.replication.throttled.replicas", side.name());
-    let throttled_replicas = image
-        .configs(TOPIC_CONFIGS, &partition.topic)
-        .find(|(key, _)| *key == name)
-        .map(|(_, value)| value);
+    let key = match side {
+        ReplicationRole::Leader => topic_keys::LEADER_REPLICATION_THROTTLED_REPLICAS,
+        ReplicationRole::Follower => topic_keys::FOLLOWER_REPLICATION_THROTTLED_REPLICAS,
+    };
+    let throttled_replicas = image.topic_configs(&partition.topic).get(key);
 
     let replica = format!("{}:{broker}", partition.partition.0);
     config::list_items(throttled_replicas.unwrap_or_default())

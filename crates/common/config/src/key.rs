@@ -8,6 +8,15 @@ use crate::row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 use std::marker::PhantomData;
 use std::str::FromStr;
 
+/// Declares a constant for each key.
+macro_rules! keys {
+    ($($constant:ident: $key_type:ty = $name:literal;)*) => {$(
+        #[doc = concat!("The key of `", $name, "`.")]
+        pub const $constant: $key_type = <$key_type>::new($name);
+    )*};
+}
+pub(crate) use keys;
+
 /// The key of a config that is fixed while the node runs. `T` is `i64`, `bool` or [`Text`].
 #[derive(Clone, Copy, Debug)]
 pub struct Key<T> {
@@ -108,16 +117,21 @@ const fn is_dynamic(row: &ConfigDef) -> bool {
 }
 
 const fn find_row(name: &str) -> &'static ConfigDef {
-    let mut rows = NODE_CONFIG_DEFS;
+    find_row_in(NODE_CONFIG_DEFS, name).expect("no node config has this name")
+}
 
+pub(crate) const fn find_row_in(
+    mut rows: &'static [ConfigDef],
+    name: &str,
+) -> Option<&'static ConfigDef> {
     while let [row, rest @ ..] = rows {
         if is_same_text(row.name, name) {
-            return row;
+            return Some(row);
         }
         rows = rest;
     }
 
-    panic!("no node config has this name");
+    None
 }
 
 /// Compares two strings, which `==` cannot do in a constant.

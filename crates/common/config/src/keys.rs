@@ -2,14 +2,7 @@
 //!
 //! A key does not compile unless it matches its row in the table of node configs.
 
-use crate::key::{DynamicKey, Key, Text};
-
-macro_rules! keys {
-    ($($constant:ident: $key_type:ty = $name:literal;)*) => {$(
-        #[doc = concat!("The key of `", $name, "`.")]
-        pub const $constant: $key_type = <$key_type>::new($name);
-    )*};
-}
+use crate::key::{DynamicKey, Key, Text, keys};
 
 keys! {
     ALLOW_EVERYONE_IF_NO_ACL_FOUND: Key<bool> = "allow.everyone.if.no.acl.found";

@@ -6,12 +6,14 @@
 mod acl_fence;
 mod certificate_only_users;
 mod client_metrics;
+pub mod client_metrics_keys;
 mod definitions;
 mod describe;
 mod descriptions;
 mod dynamic_only;
 mod group;
 mod group_bounds;
+pub mod group_keys;
 mod insecure_listeners;
 mod key;
 pub mod keys;
@@ -26,12 +28,14 @@ mod not_applicable;
 mod properties;
 mod providers;
 mod repartition_topics;
+mod resource_key;
 mod restore_source;
 mod row;
 mod synonyms;
 mod tiered_storage;
 mod topic;
 mod topic_config;
+pub mod topic_keys;
 mod topic_policy;
 mod validators;
 mod values;
@@ -64,6 +68,10 @@ pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, brok
 pub use properties::Properties;
 pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
 pub use repartition_topics::is_repartition_topic;
+pub use resource_key::{
+    ClientMetricsKey, ClientMetricsResource, ConfigValue, GroupKey, GroupResource, ResourceKey,
+    ResourceKind, TopicKey, TopicResource,
+};
 pub use restore_source::{RestoreOrigin, RestoreSource};
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};

@@ -1,5 +1,6 @@
 //! Reads the dynamic configs of groups and brokers from the cluster metadata.
 
+use config::DynamicKey;
 use metadata::MetadataImage;
 
 /// The config resource type for brokers, as stored in the cluster metadata.
@@ -13,8 +14,9 @@ const ALL_BROKERS: &str = "";
 pub(crate) fn dynamic_broker_config(
     image: &MetadataImage,
     node_id: i32,
-    name: &str,
+    key: DynamicKey,
 ) -> Option<i32> {
+    let name = key.name();
     broker_config(image, &node_id.to_string(), name)
         .or_else(|| broker_config(image, ALL_BROKERS, name))
 }

@@ -4,7 +4,7 @@ mod configs;
 mod obstacle;
 mod source_topic;
 
-use config::{ConfigSupport, MirrorConfig, SQL_CATALOG_TOPIC, topic_row};
+use config::{ConfigSupport, MirrorConfig, SQL_CATALOG_TOPIC, topic_keys, topic_row};
 use metadata::{MetadataImage, Mirror, MirrorLink, TopicImage};
 use obstacle::{NameConflict, Obstacle};
 use protocol::messages::alter_mirror_topics_request::{MirrorTopicChange, MirrorTopicConfig};
@@ -19,20 +19,20 @@ const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The configs that decide which records a topic accepts and retains. They are copied even if the source topic inherits
 /// them from its brokers, because a shorter default retention on this cluster would delete records.
 const INHERITED_CONFIGS: [&str; 8] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
+    topic_keys::CLEANUP_POLICY.name(),
+    topic_keys::DELETE_RETENTION_MS.name(),
+    topic_keys::MAX_COMPACTION_LAG_MS.name(),
+    topic_keys::MAX_MESSAGE_BYTES.name(),
+    topic_keys::MESSAGE_TIMESTAMP_TYPE.name(),
+    topic_keys::MIN_COMPACTION_LAG_MS.name(),
+    topic_keys::RETENTION_BYTES.name(),
+    topic_keys::RETENTION_MS.name(),
 ];
 /// The configs that are copied only when a topic is created, and only if this cluster has tiered storage.
 const TIERING_CONFIGS: [&str; 3] = [
-    "local.retention.bytes",
-    "local.retention.ms",
-    "remote.storage.enable",
+    topic_keys::LOCAL_RETENTION_BYTES.name(),
+    topic_keys::LOCAL_RETENTION_MS.name(),
+    topic_keys::REMOTE_STORAGE_ENABLE.name(),
 ];
 
 /// The result of comparing the topics of both clusters.
@@ -371,15 +371,18 @@ fn with_standby_retention(
     least_ms: i64,
 ) -> BTreeMap<String, SourceConfig> {
     let source_ms = source
-        .get("retention.ms")
-        .and_then(|config| config.value.trim().parse::<i64>().ok());
+        .get(topic_keys::RETENTION_MS.name())
+        .and_then(|config| topic_keys::RETENTION_MS.parse(&config.value));
     let retention_ms = match source_ms {
         Some(ms) if ms >= 0 && least_ms >= 0 => ms.max(least_ms),
         Some(_) | None => -1,
     };
 
     let mut configs = source.clone();
-    for (name, value) in [("retention.ms", retention_ms), ("retention.bytes", -1)] {
+    for (name, value) in [
+        (topic_keys::RETENTION_MS.name(), retention_ms),
+        (topic_keys::RETENTION_BYTES.name(), -1),
+    ] {
         let config = SourceConfig {
             value: value.to_string(),
             is_override: true,

@@ -20,8 +20,8 @@
 use crate::disk_health::DiskHealth;
 use crate::partition_change::PartitionChangeSpec;
 use crate::recovery_state::RecoveryState;
-use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::{Controller, ControllerResult, VersionedRecord};
+use config::topic_keys;
 use metadata::{
     BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration,
     TopicImage, is_online_dir, is_thalweg_incarnation,
@@ -325,11 +325,9 @@ impl Controller {
             return true;
         }
 
-        match self
-            .image
-            .config(TOPIC_RESOURCE_TYPE, topic.name(), "durability")
-        {
-            Some(durability) => durability.trim() == "fsync",
+        let configs = self.image.topic_configs(topic.name());
+        match configs.get(topic_keys::DURABILITY) {
+            Some(durability) => durability == "fsync",
             None => default_durability == FSYNC_BY_DEFAULT,
         }
     }

@@ -9,9 +9,10 @@ use crate::resource_types::{
 use crate::topic_policy::ActiveTopicPolicy;
 use crate::{Controller, ControllerResult, VersionedRecord, error_fields};
 use config::{
-    ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, RestoreSource, append_or_subtract,
-    broker_config_def, check_listener_config, client_metrics_row, group_row, is_of_listener,
-    is_ssl_store_config, list_items, node_row, topic_row, validate_topic,
+    ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, GroupKey, RestoreSource,
+    append_or_subtract, broker_config_def, check_listener_config, client_metrics_row, group_keys,
+    group_row, is_of_listener, is_ssl_store_config, list_items, node_row, topic_keys, topic_row,
+    validate_topic,
 };
 use metadata::{BrokerRegistration, ELIGIBLE_REPLICAS, check_topic_name};
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
@@ -37,7 +38,24 @@ mod operation {
 
 type ConfigValues = BTreeMap<String, String>;
 
-const MIN_ISR: &str = "min.insync.replicas";
+const MIN_ISR: &str = topic_keys::MIN_INSYNC_REPLICAS.name();
+const STREAMS_ASSIGNOR: &str = group_keys::STREAMS_ASSIGNOR_NAME.name();
+const STREAMS_STANDBY_REPLICAS: &str = group_keys::STREAMS_NUM_STANDBY_REPLICAS.name();
+/// The session timeout and the heartbeat interval of each type of group.
+const SESSION_KEYS: [(GroupKey<i32>, GroupKey<i32>); 3] = [
+    (
+        group_keys::CONSUMER_SESSION_TIMEOUT_MS,
+        group_keys::CONSUMER_HEARTBEAT_INTERVAL_MS,
+    ),
+    (
+        group_keys::SHARE_SESSION_TIMEOUT_MS,
+        group_keys::SHARE_HEARTBEAT_INTERVAL_MS,
+    ),
+    (
+        group_keys::STREAMS_SESSION_TIMEOUT_MS,
+        group_keys::STREAMS_HEARTBEAT_INTERVAL_MS,
+    ),
+];
 
 /// The state that the resources of one request share.
 struct ConfigAlteration<'a> {
@@ -365,18 +383,18 @@ impl Controller {
     /// Checks that a group's session timeout exceeds its heartbeat interval. Each value is taken from the group's
     /// configs if set there, and from the broker's configs otherwise.
     fn check_group_sessions(&self, values: &ConfigValues) -> Result<(), ConfigError> {
-        for group_type in ["consumer", "share", "streams"] {
-            let session_key = format!("{group_type}.session.timeout.ms");
-            let heartbeat_key = format!("{group_type}.heartbeat.interval.ms");
-            if !values.contains_key(&session_key) && !values.contains_key(&heartbeat_key) {
+        for (session_key, heartbeat_key) in SESSION_KEYS {
+            let session_name = session_key.name();
+            let heartbeat_name = heartbeat_key.name();
+            if !values.contains_key(session_name) && !values.contains_key(heartbeat_name) {
                 continue;
             }
 
-            if let Some(session_ms) = self.effective_group_config(values, &session_key)
-                && let Some(heartbeat_ms) = self.effective_group_config(values, &heartbeat_key)
+            if let Some(session_ms) = self.effective_group_config(values, session_key)
+                && let Some(heartbeat_ms) = self.effective_group_config(values, heartbeat_key)
                 && session_ms <= heartbeat_ms
             {
-                return Err(format!("{session_key} must be greater than {heartbeat_key}").into());
+                return Err(format!("{session_name} must be greater than {heartbeat_name}").into());
             }
         }
 
@@ -384,10 +402,10 @@ impl Controller {
     }
 
     /// Returns a numeric config from a group's `values`, or else from the node's configs.
-    fn effective_group_config(&self, values: &ConfigValues, key: &str) -> Option<i64> {
-        match values.get(key) {
-            Some(value) => value.trim().parse().ok(),
-            None => self.numeric_node_config(&format!("group.{key}")),
+    fn effective_group_config(&self, values: &ConfigValues, key: GroupKey<i32>) -> Option<i64> {
+        match values.get(key.name()) {
+            Some(value) => key.parse(value).map(i64::from),
+            None => self.numeric_node_config(&format!("group.{}", key.name())),
         }
     }
 
@@ -395,7 +413,7 @@ impl Controller {
     /// `streams.assignor.name` must be listed in `group.streams.assignors`.
     fn check_group_config_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         match key {
-            "streams.assignor.name" => {
+            STREAMS_ASSIGNOR => {
                 let assignors = self
                     .node_config("group.streams.assignors")
                     .unwrap_or_default();
@@ -405,7 +423,7 @@ impl Controller {
                     return Err(reason.into());
                 }
             }
-            "streams.num.standby.replicas" => {
+            STREAMS_STANDBY_REPLICAS => {
                 let max_key = "group.streams.max.standby.replicas";
                 let max = self.node_config(max_key).unwrap_or_default();
                 if let Ok(replicas) = value.parse::<i64>()

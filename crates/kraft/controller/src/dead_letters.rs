@@ -6,13 +6,13 @@
 
 use crate::resource_types::GROUP_RESOURCE_TYPE;
 use crate::{Controller, ControllerRequestContext};
-use config::DLQ_AUTHOR_CONFIG;
+use config::{DLQ_AUTHOR_CONFIG, group_keys};
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The group config that names the dead-letter topic.
-pub const DLQ_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
+pub const DLQ_TOPIC_CONFIG: &str = group_keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME.name();
 /// The prefix of the group configs for dead letters.
 pub(crate) const DLQ_CONFIG_PREFIX: &str = "errors.deadletterqueue.";
 

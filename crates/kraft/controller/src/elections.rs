@@ -3,9 +3,9 @@
 use crate::partition_change::{
     LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change,
 };
-use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::sweep_position::first_partition;
 use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord, error_fields};
+use config::{ConfigValue, TopicKey, topic_keys};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;
 use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
@@ -243,8 +243,9 @@ impl Controller {
     /// Returns the type of election to use when a partition of `topic` needs a leader: `Unclean` if
     /// `unclean.leader.election.enable` is true for the topic, and `Online` otherwise.
     pub(crate) fn election_type_for(&self, topic: &TopicImage) -> LeaderElectionType {
-        let is_enabled = self.effective_topic_config(topic, "unclean.leader.election.enable");
-        if is_enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        let is_enabled =
+            self.effective_topic_config(topic, topic_keys::UNCLEAN_LEADER_ELECTION_ENABLE);
+        if is_enabled == Some(true) {
             LeaderElectionType::Unclean
         } else {
             LeaderElectionType::Online
@@ -252,10 +253,17 @@ impl Controller {
     }
 
     /// Returns a topic's effective config: its own value, else the cluster-wide default, else the node's static config.
-    fn effective_topic_config(&self, topic: &TopicImage, key: &str) -> Option<&str> {
-        self.image
-            .config(TOPIC_RESOURCE_TYPE, topic.name(), key)
-            .or_else(|| self.cluster_config_value(key))
+    fn effective_topic_config<T: ConfigValue>(
+        &self,
+        topic: &TopicImage,
+        key: TopicKey<T>,
+    ) -> Option<T::Parsed<'_>> {
+        let configs = self.image.topic_configs(topic.name());
+        if configs.is_set(key) {
+            return configs.get(key);
+        }
+
+        key.parse(self.cluster_config_value(key.name())?)
     }
 
     /// Computes a partition change in which every [online](Controller::can_lead) replica may lead.
@@ -314,8 +322,8 @@ impl Controller {
             return None;
         }
 
-        let text = self.effective_topic_config(topic, "min.insync.replicas");
-        let configured = text.and_then(|text| text.trim().parse().ok());
+        let min_isr = self.effective_topic_config(topic, topic_keys::MIN_INSYNC_REPLICAS);
+        let configured = min_isr.and_then(|min_isr| usize::try_from(min_isr).ok());
         Some(configured.unwrap_or(1))
     }
 

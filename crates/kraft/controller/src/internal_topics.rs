@@ -4,30 +4,34 @@
 //! Adding partitions would map keys to partitions that do not hold their state. A retention limit or a wrong cleanup
 //! policy would delete state that is still in use. Apache Kafka accepts these changes, but Thalweg rejects them.
 
+use config::topic_keys;
 use std::collections::BTreeMap;
 use types::{ApiError, ErrorCode};
 
 type Configs = BTreeMap<String, String>;
 
-const COMPACTED_CONFIGS: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+const COMPACTED_CONFIGS: &[(&str, &str)] = &[(topic_keys::CLEANUP_POLICY.name(), "compact")];
 const RETAIN_FOREVER_CONFIGS: &[(&str, &str)] = &[
-    ("cleanup.policy", "delete"),
-    ("retention.ms", "-1"),
-    ("retention.bytes", "-1"),
+    (topic_keys::CLEANUP_POLICY.name(), "delete"),
+    (topic_keys::RETENTION_MS.name(), "-1"),
+    (topic_keys::RETENTION_BYTES.name(), "-1"),
 ];
 /// Configs that an internal topic must either leave unset or set to the listed value.
 const SINGLE_VALUE_CONFIGS: [(&str, &str); 5] = [
-    ("durability", "fsync"),
-    ("remote.storage.enable", "false"),
-    ("unclean.leader.election.enable", "false"),
-    ("confluent.key.schema.validation", "false"),
-    ("confluent.value.schema.validation", "false"),
+    (topic_keys::DURABILITY.name(), "fsync"),
+    (topic_keys::REMOTE_STORAGE_ENABLE.name(), "false"),
+    (topic_keys::UNCLEAN_LEADER_ELECTION_ENABLE.name(), "false"),
+    (topic_keys::CONFLUENT_KEY_SCHEMA_VALIDATION.name(), "false"),
+    (
+        topic_keys::CONFLUENT_VALUE_SCHEMA_VALIDATION.name(),
+        "false",
+    ),
 ];
 /// Minimum values of configs on internal topics. `max.message.bytes` must let writers append batches of the default
 /// size. `delete.retention.ms` must give readers time to see a tombstone before compaction removes it.
 const CONFIG_LOWER_BOUNDS: [(&str, i64); 2] = [
-    ("max.message.bytes", 1 << 20),
-    ("delete.retention.ms", 3_600_000),
+    (topic_keys::MAX_MESSAGE_BYTES.name(), 1 << 20),
+    (topic_keys::DELETE_RETENTION_MS.name(), 3_600_000),
 ];
 
 /// The rules for one internal topic.

@@ -5,6 +5,7 @@ use crate::log_report::LogReport;
 use crate::partition_change::LastResort;
 use crate::recovery_choice::{Choice, RecoveryBlocker};
 use crate::sweep_position::first_partition;
+use config::topic_keys;
 use metadata::{BrokerRegistration, PartitionRegistration, Topics};
 use protocol::metadata_record::MetadataRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +106,9 @@ impl RecoveryState {
                 self.next_check = None;
             }
             // With a lower minimum, a leader can commit records that the witnesses do not have.
-            MetadataRecord::Config(config) if config.name == "min.insync.replicas" => {
+            MetadataRecord::Config(config)
+                if config.name == topic_keys::MIN_INSYNC_REPLICAS.name() =>
+            {
                 for recovery in self.partitions.values_mut() {
                     recovery.witnesses.clear();
                 }

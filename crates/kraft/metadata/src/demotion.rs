@@ -8,6 +8,7 @@ use crate::{
     BrokerRegistration, ELIGIBLE_REPLICAS, MetadataImage, PartitionRegistration, TopicImage,
     is_online_dir,
 };
+use config::topic_keys;
 use protocol::custom_tagged_fields::DEMOTIONS_TAG;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use protocol::wire::UnknownTags;
@@ -20,8 +21,7 @@ const ENTRY_BYTES: usize = 16 + 1;
 /// A slow replica is excluded only from an ISR with this many other members, whatever `min.insync.replicas` allows.
 const MIN_REMAINING_REPLICAS: usize = 2;
 
-/// The config resource types, as stored in the cluster metadata.
-const TOPIC_CONFIGS: i8 = 2;
+/// The config resource type for brokers, as stored in the cluster metadata.
 const BROKER_CONFIGS: i8 = 4;
 
 /// Why the replicas in a log directory should not lead. A greater reason makes a worse leader.
@@ -173,16 +173,16 @@ impl MetadataImage {
 
     /// Returns the topic's `min.insync.replicas`, or `None` if it may depend on the leader's own configuration.
     fn known_min_isr(&self, topic: &TopicImage) -> Option<usize> {
-        let configured = |kind: i8, resource: &str| {
-            let value = self.config(kind, resource, "min.insync.replicas")?;
-            value.trim().parse().ok()
-        };
+        let key = topic_keys::MIN_INSYNC_REPLICAS;
 
-        match configured(TOPIC_CONFIGS, topic.name()) {
-            Some(min_isr) => Some(min_isr),
+        let min_isr = match self.topic_configs(topic.name()).get(key) {
+            Some(min_isr) => min_isr,
             // KIP-966 requires a cluster-wide default, and forbids overriding it for a broker.
-            None if self.feature_level(ELIGIBLE_REPLICAS) > 0 => configured(BROKER_CONFIGS, ""),
-            None => None,
-        }
+            None if self.feature_level(ELIGIBLE_REPLICAS) > 0 => {
+                key.parse(self.config(BROKER_CONFIGS, "", key.name())?)?
+            }
+            None => return None,
+        };
+        usize::try_from(min_isr).ok()
     }
 }

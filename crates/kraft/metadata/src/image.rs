@@ -1,6 +1,7 @@
 //! The metadata image, and how each record changes it.
 
 pub(crate) mod changes;
+pub(crate) mod resource_configs;
 
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::image::changes::MetadataChanges;

@@ -21,6 +21,7 @@ pub use features::{
     SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,
 };
 pub use image::changes::MetadataChanges;
+pub use image::resource_configs::ResourceConfigs;
 pub use image::{
     BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity,
     is_online_dir,

@@ -3,6 +3,7 @@
 use crate::request::caller::Caller;
 use crate::request::change_authorization::GROUP_CONFIGS;
 use authorizer::Acl;
+use config::topic_keys;
 use controller::VersionedRecord;
 use metadata::MetadataImage;
 use node_context::{BROKER_CONFIGS, TOPIC_CONFIGS};
@@ -84,7 +85,7 @@ fn no_effect_warning(record: &ConfigRecord<'_>) -> Option<String> {
 
     let is_single_broker =
         record.resource_type == BROKER_CONFIGS && !record.resource_name.is_empty();
-    if is_single_broker && name == "unclean.leader.election.enable" {
+    if is_single_broker && name == topic_keys::UNCLEAN_LEADER_ELECTION_ENABLE.name() {
         return Some(format!(
             "{name} has no effect on a single broker: set it for a topic or for all brokers"
         ));

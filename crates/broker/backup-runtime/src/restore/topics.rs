@@ -14,7 +14,7 @@ use super::{MAX_CONCURRENCY, RestorePlan};
 use crate::error::BackupError;
 use backup::{RETENTION_CONFIGS, TopicBackup};
 use client::{ConfigResource, CreatedTopic, NewTopic};
-use config::{RestoreOrigin, RestoreSource};
+use config::{RestoreOrigin, RestoreSource, topic_keys};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,12 +26,12 @@ const MAX_CREATE_ATTEMPTS: usize = 10;
 const MAX_PARTITIONS_PER_REQUEST: i32 = 10_000;
 /// The configs that are never omitted, because the topic could lose records or be rejected without them.
 const ESSENTIAL_CONFIGS: [&str; 7] = [
-    "cleanup.policy",
-    "local.retention.bytes",
-    "local.retention.ms",
-    "remote.storage.enable",
-    "retention.bytes",
-    "retention.ms",
+    topic_keys::CLEANUP_POLICY.name(),
+    topic_keys::LOCAL_RETENTION_BYTES.name(),
+    topic_keys::LOCAL_RETENTION_MS.name(),
+    topic_keys::REMOTE_STORAGE_ENABLE.name(),
+    topic_keys::RETENTION_BYTES.name(),
+    topic_keys::RETENTION_MS.name(),
     RestoreSource::CONFIG_NAME,
 ];
 
@@ -192,7 +192,10 @@ impl RestorePlan {
         for name in RETENTION_CONFIGS {
             changes.insert(name.to_owned(), topic.configs.get(name).cloned());
         }
-        if let Some((name, value)) = topic.configs.get_key_value("remote.storage.enable") {
+        if let Some((name, value)) = topic
+            .configs
+            .get_key_value(topic_keys::REMOTE_STORAGE_ENABLE.name())
+        {
             changes.insert(name.clone(), Some(value.clone()));
         }
 

@@ -9,11 +9,11 @@ use super::settings::DeadLetterTarget;
 use super::{HostedSharePartition, persister};
 use crate::Coordinators;
 use authorizer::{Action, Operation, Principal, Resource};
-use config::NodeConfig;
+use config::{NodeConfig, topic_keys};
 use controller::DeadLetterAuthor;
 use metadata::MetadataImage;
 use network::PeerRequest;
-use node_context::{DynamicConfig, TOPIC_CONFIGS};
+use node_context::DynamicConfig;
 use parking_lot::Mutex;
 use partition::partition::{Isolation, Partition, ReadRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -202,21 +202,17 @@ pub(super) fn topic_rejection_reason(
         return Some("the topic does not exist".to_owned());
     }
 
-    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
-    let validates_schemas = image
-        .configs(TOPIC_CONFIGS, topic)
-        .any(|(name, value)| name.ends_with(".schema.validation") && is_true(value));
+    let configs = image.topic_configs(topic);
+    let validates_schemas = configs.is_true(topic_keys::CONFLUENT_KEY_SCHEMA_VALIDATION)
+        || configs.is_true(topic_keys::CONFLUENT_VALUE_SCHEMA_VALIDATION);
     if validates_schemas {
         let reason =
             "the topic has schema validation enabled, which could reject dead-letter records";
         return Some(reason.to_owned());
     }
 
-    let enable_config = "errors.deadletterqueue.group.enable";
-    let is_enabled = image
-        .configs(TOPIC_CONFIGS, topic)
-        .any(|(name, value)| name == enable_config && is_true(value));
-    if !is_enabled {
+    if !configs.is_true(topic_keys::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE) {
+        let enable_config = topic_keys::ERRORS_DEADLETTERQUEUE_GROUP_ENABLE.name();
         return Some(format!(
             "the topic's {enable_config} config is not set to true"
         ));

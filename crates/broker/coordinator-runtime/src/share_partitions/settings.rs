@@ -1,7 +1,7 @@
 //! The share group settings that a partition leader applies. A value set on the group is clamped to the broker's
 //! minimum and maximum. If the group sets no value, the broker's default applies.
 
-use config::{Key, NodeConfig, keys};
+use config::{Key, NodeConfig, group_keys, keys};
 use metadata::MetadataImage;
 use partition::partition::Isolation;
 use share_coordinator::SharePartitionConfig;
@@ -31,11 +31,8 @@ impl BoundedConfig {
         }
     }
 
-    fn parse_clamped(self, value: &str) -> i32 {
-        value
-            .trim()
-            .parse()
-            .map_or(self.default, |value: i32| value.max(self.min).min(self.max))
+    fn clamp(self, value: i32) -> i32 {
+        value.max(self.min).min(self.max)
     }
 }
 
@@ -112,43 +109,40 @@ impl ShareGroupDefaults {
     /// Returns a group's effective settings: the broker's defaults, overridden by the group's configs.
     pub(super) fn for_group(&self, image: &MetadataImage, group: &str) -> ShareGroupSettings {
         let mut settings = self.without_overrides();
-        let mut dead_letter_topic = "";
-        let mut copies_payload = false;
+        let configs = image.group_configs(group);
 
         let limits = &mut settings.limits;
-        for (name, value) in image.configs(GROUP_CONFIGS, group) {
-            let value = value.trim();
-            let is_true = value.eq_ignore_ascii_case("true");
-            match name {
-                "share.record.lock.duration.ms" => {
-                    limits.lock_ms = self.lock_ms.parse_clamped(value)
-                }
-                "share.partition.max.record.locks" => {
-                    limits.max_record_locks = i64::from(self.max_record_locks.parse_clamped(value))
-                }
-                "share.delivery.count.limit" => {
-                    let limit = self.delivery_count_limit.parse_clamped(value);
-                    limits.max_deliveries = i16::try_from(limit).unwrap_or(i16::MAX);
-                }
-                "share.renew.acknowledge.enable" => limits.renew_enabled = is_true,
-                "share.isolation.level" if value == "read_committed" => {
-                    settings.isolation = Isolation::ReadCommitted;
-                }
-                "share.key.order.enable" => settings.preserves_key_order = is_true,
-                "share.auto.offset.reset" => settings.reset = ShareAutoOffsetReset::parse(value),
-                "errors.deadletterqueue.topic.name" => dead_letter_topic = value,
-                "errors.deadletterqueue.copy.record.enable" => copies_payload = is_true,
-                _ => {}
-            }
+        if let Some(lock_ms) = configs.get(group_keys::SHARE_RECORD_LOCK_DURATION_MS) {
+            limits.lock_ms = self.lock_ms.clamp(lock_ms);
+        }
+        if let Some(locks) = configs.get(group_keys::SHARE_PARTITION_MAX_RECORD_LOCKS) {
+            limits.max_record_locks = i64::from(self.max_record_locks.clamp(locks));
+        }
+        if let Some(limit) = configs.get(group_keys::SHARE_DELIVERY_COUNT_LIMIT) {
+            let limit = self.delivery_count_limit.clamp(limit);
+            limits.max_deliveries = i16::try_from(limit).unwrap_or(i16::MAX);
+        }
+        if let Some(is_enabled) = configs.get(group_keys::SHARE_RENEW_ACKNOWLEDGE_ENABLE) {
+            limits.renew_enabled = is_enabled;
         }
 
-        if !dead_letter_topic.is_empty()
+        if configs.get(group_keys::SHARE_ISOLATION_LEVEL) == Some("read_committed") {
+            settings.isolation = Isolation::ReadCommitted;
+        }
+        if let Some(reset) = configs.get(group_keys::SHARE_AUTO_OFFSET_RESET) {
+            settings.reset = ShareAutoOffsetReset::parse(reset);
+        }
+        settings.preserves_key_order = configs.is_true(group_keys::SHARE_KEY_ORDER_ENABLE);
+
+        if let Some(dead_letter_topic) = configs.get(group_keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME)
+            && !dead_letter_topic.is_empty()
             && image.feature_level(metadata::SHARE_VERSION) >= DEAD_LETTER_SHARE_VERSION
         {
             settings.limits.has_dlq = true;
             settings.dead_letter_target = Some(DeadLetterTarget {
                 topic: dead_letter_topic.into(),
-                copies_payload,
+                copies_payload: configs
+                    .is_true(group_keys::ERRORS_DEADLETTERQUEUE_COPY_RECORD_ENABLE),
             });
         }
         settings

@@ -6,6 +6,7 @@
 use super::Verification;
 use super::offsets::list;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use config::topic_keys;
 use futures_util::{StreamExt, stream};
 use metadata::MetadataImage;
 use mirror_coordinator::{Compaction, Report, Severity, compare_batches};
@@ -126,7 +127,7 @@ impl Verification {
             .iter()
             .any(|entry| {
                 let value = entry.value.as_deref().unwrap_or_default();
-                entry.name == "cleanup.policy" && value.contains("compact")
+                entry.name == topic_keys::CLEANUP_POLICY.name() && value.contains("compact")
             });
 
         if is_compacted || has_unknown_configs {

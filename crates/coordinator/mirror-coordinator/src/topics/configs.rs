@@ -3,7 +3,7 @@
 use super::source_topic::{ConfigsError, SourceConfig, SourceTopic};
 use super::{TOPIC_RESOURCE_TYPE, TopicPlanner, with_standby_retention};
 use crate::verification::{Report, Severity};
-use config::SQL_CATALOG_TOPIC;
+use config::{SQL_CATALOG_TOPIC, topic_keys};
 use protocol::messages::alter_mirror_topics_request::MirrorTopicConfig;
 use protocol::mirror::{MirrorCheck, SCHEMAS_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,21 +74,24 @@ impl TopicPlanner<'_> {
     /// Returns the configs with which a topic loses no record, whatever its configs are at the source.
     pub(super) fn lossless_configs(&self, topic: &str) -> Vec<MirrorTopicConfig<'static>> {
         if COMPACTED_TOPICS.contains(&topic) {
-            return vec![topic_config("cleanup.policy", "compact")];
+            return vec![topic_config(topic_keys::CLEANUP_POLICY.name(), "compact")];
         }
 
         // Compaction would remove records, so replace a default policy that may compact. A topic with a retention
         // limit keeps its policy: the limit stays, and would then delete the records of a compacted topic.
-        let deletes_by_default =
-            self.defaults.get("cleanup.policy").map(String::as_str) == Some("delete");
+        let deletes_by_default = self
+            .defaults
+            .get(topic_keys::CLEANUP_POLICY.name())
+            .map(String::as_str)
+            == Some("delete");
         let keeps_policy = deletes_by_default || self.has_retention_limit(topic);
 
         let mut configs = Vec::new();
         if !keeps_policy {
-            configs.push(topic_config("cleanup.policy", "delete"));
+            configs.push(topic_config(topic_keys::CLEANUP_POLICY.name(), "delete"));
         }
-        configs.push(topic_config("retention.bytes", "-1"));
-        configs.push(topic_config("retention.ms", "-1"));
+        configs.push(topic_config(topic_keys::RETENTION_BYTES.name(), "-1"));
+        configs.push(topic_config(topic_keys::RETENTION_MS.name(), "-1"));
         configs
     }
 
@@ -100,10 +103,13 @@ impl TopicPlanner<'_> {
             return Vec::new();
         };
 
-        let mut overrides = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
-        let retention_ms = match overrides.find(|(name, _)| *name == "retention.ms") {
-            Some((_, value)) => Some(value),
-            None => self.defaults.get("retention.ms").map(String::as_str),
+        let overrides = self.image.topic_configs(topic);
+        let retention_ms = match overrides.raw_value(topic_keys::RETENTION_MS) {
+            Some(value) => Some(value),
+            None => self
+                .defaults
+                .get(topic_keys::RETENTION_MS.name())
+                .map(String::as_str),
         };
 
         let mut current = BTreeMap::new();
@@ -112,7 +118,7 @@ impl TopicPlanner<'_> {
                 value: value.to_owned(),
                 is_override: true,
             };
-            current.insert("retention.ms".to_owned(), config);
+            current.insert(topic_keys::RETENTION_MS.name().to_owned(), config);
         }
 
         let mut configs = Vec::new();
@@ -145,11 +151,12 @@ impl TopicPlanner<'_> {
 
     /// Returns whether the local topic has its own limit, from the operator or from before the denial.
     fn has_retention_limit(&self, topic: &str) -> bool {
-        let mut configs = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
+        let configs = self.image.topic_configs(topic);
 
-        configs.any(|(name, value)| {
-            matches!(name, "retention.ms" | "retention.bytes") && value.trim() != "-1"
-        })
+        [topic_keys::RETENTION_MS, topic_keys::RETENTION_BYTES]
+            .into_iter()
+            .filter_map(|key| configs.raw_value(key))
+            .any(|value| value.trim() != "-1")
     }
 }
 

@@ -1,5 +1,6 @@
 //! A topic of the source cluster, and what is known about its configs.
 
+use config::topic_keys;
 use metadata::MirrorLink;
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, Uuid};
@@ -59,8 +60,10 @@ impl SourceTopic {
     #[must_use]
     pub fn retention_ms(&self) -> Option<i64> {
         let configs = self.configs.as_ref().ok()?;
-        let deletes = configs.get("cleanup.policy")?.value.contains("delete");
-        let retention_ms: i64 = configs.get("retention.ms")?.value.trim().parse().ok()?;
+        let policy = configs.get(topic_keys::CLEANUP_POLICY.name())?;
+        let deletes = policy.value.contains("delete");
+        let retention = configs.get(topic_keys::RETENTION_MS.name())?;
+        let retention_ms = topic_keys::RETENTION_MS.parse(&retention.value)?;
 
         (deletes && retention_ms >= 0).then_some(retention_ms)
     }

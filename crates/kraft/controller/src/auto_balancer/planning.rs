@@ -3,11 +3,11 @@
 use super::changes::{can_start, find_partition, is_fully_replicated, target_replicas};
 use crate::auto_balancer::broker_status::BrokerStatus;
 use crate::load_report::LoadReport;
-use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use balancer::{
     Broker, ClusterLoad, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
     plan_urgent,
 };
+use config::topic_keys;
 use metadata::{MetadataImage, PartitionCondition, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, Uuid};
@@ -206,11 +206,9 @@ fn broker_load(input: &PlanInput<'_>, node: NodeId) -> Broker {
 }
 
 fn segment_bytes(input: &PlanInput<'_>, topic: &TopicImage) -> u64 {
-    match input
-        .image
-        .config(TOPIC_RESOURCE_TYPE, topic.name(), "segment.bytes")
-    {
-        Some(value) => value.trim().parse().unwrap_or(input.default_segment_bytes),
+    let configs = input.image.topic_configs(topic.name());
+    match configs.get(topic_keys::SEGMENT_BYTES) {
+        Some(bytes) => u64::try_from(bytes).unwrap_or(input.default_segment_bytes),
         None => input.default_segment_bytes,
     }
 }

@@ -1,8 +1,8 @@
 //! Starts and advances the promotion or failover of a mirror, or of some of its topics.
 
 use super::invalid;
-use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::{Controller, VersionedRecord};
+use config::topic_keys;
 use metadata::Mirror;
 use protocol::messages::alter_mirror_request::AlterMirrorRequest;
 use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState, SCHEMAS_TOPIC};
@@ -101,11 +101,9 @@ impl Controller {
     }
 
     fn is_tiered_topic(&self, topic: &str) -> bool {
-        let enabled = self
-            .image
-            .config(TOPIC_RESOURCE_TYPE, topic, "remote.storage.enable");
-
-        enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        self.image
+            .topic_configs(topic)
+            .is_true(topic_keys::REMOTE_STORAGE_ENABLE)
     }
 
     /// Moves a cutover to its next state, at the request of the mirror coordinator.

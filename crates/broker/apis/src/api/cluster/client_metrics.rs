@@ -5,7 +5,7 @@
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::client_telemetry::{PushTelemetryError, Subscription};
-use config::keys;
+use config::{client_metrics_keys, keys};
 use metadata::MetadataImage;
 use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
@@ -14,7 +14,7 @@ use protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use protocol::messages::push_telemetry_response::PushTelemetryResponse;
 use record::Codec;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode, Uuid};
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
@@ -168,19 +168,19 @@ fn merge_matching_subscriptions(
     let mut metrics = BTreeSet::new();
     let mut intervals_ms = Vec::new();
     for name in image.config_resources(CLIENT_METRICS) {
-        let configs: BTreeMap<&str, &str> = image.configs(CLIENT_METRICS, name).collect();
+        let configs = image.client_metrics_configs(name);
 
-        let patterns = configs.get("match").copied().unwrap_or_default();
+        let patterns = configs.get(client_metrics_keys::MATCH).unwrap_or_default();
         if !matches_client(patterns, caller, software, &instance_id) {
             continue;
         }
 
-        let subscribed = configs.get("metrics").copied().unwrap_or_default();
+        let subscribed = configs
+            .get(client_metrics_keys::METRICS)
+            .unwrap_or_default();
         metrics.extend(config::list_items(subscribed).map(str::to_owned));
 
-        let interval_ms = configs
-            .get("interval.ms")
-            .and_then(|text| text.trim().parse().ok());
+        let interval_ms = configs.get(client_metrics_keys::INTERVAL_MS);
         intervals_ms.push(interval_ms.unwrap_or(default_interval_ms));
     }
 
@@ -199,8 +199,8 @@ fn merge_matching_subscriptions(
 }
 
 fn default_interval_ms() -> i32 {
-    config::client_metrics_row("interval.ms")
-        .and_then(|row| row.default?.parse().ok())
+    client_metrics_keys::INTERVAL_MS
+        .default_value()
         .unwrap_or(i32::MAX)
 }
 

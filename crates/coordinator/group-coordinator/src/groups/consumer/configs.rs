@@ -2,6 +2,7 @@
 
 use crate::Settings;
 use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
+use config::{group_keys, keys};
 use metadata::MetadataImage;
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub(crate) struct GroupConfigOverrides {
 impl GroupConfigOverrides {
     pub(crate) fn from_image(image: &MetadataImage, node_id: i32) -> Self {
         let assignment_interval_ms =
-            dynamic_broker_config(image, node_id, "group.consumer.assignment.interval.ms");
+            dynamic_broker_config(image, node_id, keys::GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS);
         let defaults = ConfigOverrides {
             assignment_interval_ms,
             ..ConfigOverrides::default()
@@ -34,15 +35,14 @@ impl GroupConfigOverrides {
 
         let mut by_group = BTreeMap::new();
         for group in image.config_resources(GROUP_RESOURCE) {
+            let configs = image.group_configs(group);
             let mut overrides = defaults;
-            for (name, value) in image.configs(GROUP_RESOURCE, group) {
-                let number = value.trim().parse().ok();
-                match name {
-                    "consumer.session.timeout.ms" => overrides.session_timeout_ms = number,
-                    "consumer.heartbeat.interval.ms" => overrides.heartbeat_interval_ms = number,
-                    "consumer.assignment.interval.ms" => overrides.assignment_interval_ms = number,
-                    _ => {}
-                }
+            overrides.session_timeout_ms = configs.get(group_keys::CONSUMER_SESSION_TIMEOUT_MS);
+            overrides.heartbeat_interval_ms =
+                configs.get(group_keys::CONSUMER_HEARTBEAT_INTERVAL_MS);
+            if configs.is_set(group_keys::CONSUMER_ASSIGNMENT_INTERVAL_MS) {
+                overrides.assignment_interval_ms =
+                    configs.get(group_keys::CONSUMER_ASSIGNMENT_INTERVAL_MS);
             }
             by_group.insert(group.into(), overrides);
         }

@@ -4,7 +4,8 @@
 use crate::Settings;
 use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
 use crate::settings::ShareSettings;
-use metadata::MetadataImage;
+use config::{GroupResource, group_keys, keys};
+use metadata::{MetadataImage, ResourceConfigs};
 use std::collections::BTreeMap;
 
 /// The effective settings of one share group. Durations are in milliseconds.
@@ -19,20 +20,23 @@ pub(crate) struct ShareGroupConfig {
 }
 
 impl ShareGroupConfig {
-    /// Applies one config of the group. Ignores configs that do not concern the group coordinator.
-    fn apply_override(&mut self, name: &str, value: &str, bounds: &ShareSettings) {
-        let number = value.trim().parse().ok();
-        match name {
-            "share.session.timeout.ms" => {
-                self.session_timeout_ms = bounds.session_timeout.effective_value(number);
-            }
-            "share.heartbeat.interval.ms" => {
-                self.heartbeat_interval_ms = bounds.heartbeat_interval.effective_value(number);
-            }
-            "share.assignment.interval.ms" => {
-                self.assignment_interval_ms = bounds.assignment_interval.effective_value(number);
-            }
-            _ => {}
+    /// Applies the group's configs that concern the group coordinator.
+    fn apply_overrides(
+        &mut self,
+        configs: ResourceConfigs<'_, GroupResource>,
+        bounds: &ShareSettings,
+    ) {
+        if configs.is_set(group_keys::SHARE_SESSION_TIMEOUT_MS) {
+            let value_ms = configs.get(group_keys::SHARE_SESSION_TIMEOUT_MS);
+            self.session_timeout_ms = bounds.session_timeout.effective_value(value_ms);
+        }
+        if configs.is_set(group_keys::SHARE_HEARTBEAT_INTERVAL_MS) {
+            let value_ms = configs.get(group_keys::SHARE_HEARTBEAT_INTERVAL_MS);
+            self.heartbeat_interval_ms = bounds.heartbeat_interval.effective_value(value_ms);
+        }
+        if configs.is_set(group_keys::SHARE_ASSIGNMENT_INTERVAL_MS) {
+            let value_ms = configs.get(group_keys::SHARE_ASSIGNMENT_INTERVAL_MS);
+            self.assignment_interval_ms = bounds.assignment_interval.effective_value(value_ms);
         }
     }
 }
@@ -53,7 +57,7 @@ impl ShareGroupConfigs {
         let interval_ms = dynamic_broker_config(
             image,
             settings.node_id,
-            "group.share.assignment.interval.ms",
+            keys::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS,
         );
         let defaults = ShareGroupConfig {
             session_timeout_ms: share.session_timeout.default_ms,
@@ -65,9 +69,7 @@ impl ShareGroupConfigs {
         let mut by_group = BTreeMap::new();
         for group in image.config_resources(GROUP_RESOURCE) {
             let mut group_config = defaults;
-            for (name, value) in image.configs(GROUP_RESOURCE, group) {
-                group_config.apply_override(name, value, share);
-            }
+            group_config.apply_overrides(image.group_configs(group), share);
             by_group.insert(group.into(), group_config);
         }
 

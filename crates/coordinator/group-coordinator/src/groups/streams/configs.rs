@@ -4,7 +4,8 @@
 use crate::Settings;
 use crate::group_configs::{GROUP_RESOURCE, dynamic_broker_config};
 use crate::settings::StreamsSettings;
-use metadata::MetadataImage;
+use config::{GroupResource, group_keys, keys, list_items};
+use metadata::{MetadataImage, ResourceConfigs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,15 +30,6 @@ pub(crate) struct StreamsGroupConfigs {
     broker_defaults: Arc<StreamsGroupConfig>,
 }
 
-/// Splits a comma-separated list.
-fn split_list(list: &str) -> Vec<String> {
-    list.split(',')
-        .map(str::trim)
-        .filter(|word| !word.is_empty())
-        .map(str::to_owned)
-        .collect()
-}
-
 impl StreamsGroupConfigs {
     pub(crate) fn from_metadata(image: &MetadataImage, settings: &Settings) -> Self {
         let streams = &settings.streams;
@@ -46,7 +38,7 @@ impl StreamsGroupConfigs {
         let interval_ms = dynamic_broker_config(
             image,
             settings.node_id,
-            "group.streams.assignment.interval.ms",
+            keys::GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS,
         );
         let defaults = StreamsGroupConfig {
             session_timeout_ms: streams.session_timeout.default_ms,
@@ -60,9 +52,7 @@ impl StreamsGroupConfigs {
         let mut by_group = BTreeMap::new();
         for group in image.config_resources(GROUP_RESOURCE) {
             let mut group_config = defaults.clone();
-            for (name, value) in image.configs(GROUP_RESOURCE, group) {
-                group_config.apply_override(name, value, streams);
-            }
+            group_config.apply_overrides(image.group_configs(group), streams);
             by_group.insert(group.into(), Arc::new(group_config));
         }
 
@@ -78,29 +68,33 @@ impl StreamsGroupConfigs {
 }
 
 impl StreamsGroupConfig {
-    /// Applies one config of the group. Ignores configs that do not concern the group coordinator.
-    fn apply_override(&mut self, name: &str, value: &str, bounds: &StreamsSettings) {
-        let number = value.trim().parse::<i32>().ok();
+    /// Applies the group's configs that concern the group coordinator.
+    fn apply_overrides(
+        &mut self,
+        configs: ResourceConfigs<'_, GroupResource>,
+        bounds: &StreamsSettings,
+    ) {
+        if configs.is_set(group_keys::STREAMS_SESSION_TIMEOUT_MS) {
+            let value_ms = configs.get(group_keys::STREAMS_SESSION_TIMEOUT_MS);
+            self.session_timeout_ms = bounds.session_timeout.effective_value(value_ms);
+        }
+        if configs.is_set(group_keys::STREAMS_HEARTBEAT_INTERVAL_MS) {
+            let value_ms = configs.get(group_keys::STREAMS_HEARTBEAT_INTERVAL_MS);
+            self.heartbeat_interval_ms = bounds.heartbeat_interval.effective_value(value_ms);
+        }
+        if configs.is_set(group_keys::STREAMS_ASSIGNMENT_INTERVAL_MS) {
+            let value_ms = configs.get(group_keys::STREAMS_ASSIGNMENT_INTERVAL_MS);
+            self.assignment_interval_ms = bounds.assignment_interval.effective_value(value_ms);
+        }
 
-        match name {
-            "streams.session.timeout.ms" => {
-                self.session_timeout_ms = bounds.session_timeout.effective_value(number);
-            }
-            "streams.heartbeat.interval.ms" => {
-                self.heartbeat_interval_ms = bounds.heartbeat_interval.effective_value(number);
-            }
-            "streams.assignment.interval.ms" => {
-                self.assignment_interval_ms = bounds.assignment_interval.effective_value(number);
-            }
-            "streams.initial.rebalance.delay.ms" => {
-                self.initial_rebalance_delay_ms = number.unwrap_or(self.initial_rebalance_delay_ms);
-            }
-            "streams.num.standby.replicas" => {
-                let replicas = number.unwrap_or(self.standby_replicas);
-                self.standby_replicas = replicas.clamp(0, bounds.standby_replicas_max);
-            }
-            "streams.rack.aware.assignment.tags" => self.rack_tags = split_list(value),
-            _ => {}
+        if let Some(delay_ms) = configs.get(group_keys::STREAMS_INITIAL_REBALANCE_DELAY_MS) {
+            self.initial_rebalance_delay_ms = delay_ms;
+        }
+        if let Some(replicas) = configs.get(group_keys::STREAMS_NUM_STANDBY_REPLICAS) {
+            self.standby_replicas = replicas.clamp(0, bounds.standby_replicas_max);
+        }
+        if let Some(tags) = configs.get(group_keys::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS) {
+            self.rack_tags = list_items(tags).map(str::to_owned).collect();
         }
     }
 
