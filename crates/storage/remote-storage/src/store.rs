@@ -568,12 +568,11 @@ async fn abort_upload(upload: &mut dyn MultipartUpload) {
     }
 }
 
-/// Reads the body of a response into a pooled buffer.
+/// Reads the body of a ranged response into a pooled buffer. Fails unless it has exactly the length of the range.
 #[expect(
     clippy::disallowed_methods,
     reason = "the directory backend is read on the same blocking threads that object_store uses for it"
 )]
-/// Reads the body of a ranged response into a pooled buffer. Fails unless it has exactly the length of the range.
 async fn read_body(
     buffers: Arc<BufferPool>,
     response: GetResult,
