@@ -122,9 +122,13 @@ pub(super) fn produce_and_consume(context: &ScenarioContext<'_>) -> Result<(), T
 }
 
 fn check_options_of_other_tools(shell: &Shell<'_>) -> Result<(), TestError> {
-    shell.run("echo a:1 | thalweg produce keys -k fixed -H trace:7")?;
-    shell
-        .run(r"printf 'b:2\n\nthree\nc:\n' | thalweg produce -t keys -K : -k other -Z --acks -1")?;
+    // Only the first command creates the topic, and says so.
+    shell.run(
+        r"echo a:1 | thalweg produce keys -k fixed -H trace:7 2> first
+        printf 'b:2\n\nthree\nc:\n' | thalweg produce -t keys -K : -k other -Z --acks -1 2> second
+        grep 'created topic keys with' first
+        if grep created second; then exit 1; fi",
+    )?;
     shell.expect_error(
         r"printf 'd:4\nfive\n' | thalweg produce keys -K :",
         "line 2 was not sent",

@@ -9,7 +9,7 @@ mod produce;
 mod report;
 mod round_trip;
 
-use crate::cmd::produce::ProducerArgs;
+use crate::cmd::produce::{CreationNotice, ProducerArgs};
 use crate::invalid_value::InvalidValue;
 use clap::Subcommand;
 use cli_common::examples;
@@ -114,7 +114,11 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
                 rate,
             };
             let options = producer_args.producer_options(BATCH_BYTES, timeout)?;
-            produce::run(client, &load, options).await?
+
+            let mut creation_notice = CreationNotice::prepare(&client, &topic).await?;
+            let result = produce::run(client, &load, options).await;
+            creation_notice.print_if_created();
+            result?
         }
         BenchCommand::Consume { topic, records, .. } => {
             consume::run(client, &topic, records, timeout).await?
@@ -124,7 +128,12 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), Failure> {
             records,
             size,
             ..
-        } => round_trip::run(client, &topic, records, size).await?,
+        } => {
+            let mut creation_notice = CreationNotice::prepare(&client, &topic).await?;
+            let result = round_trip::run(client, &topic, records, size).await;
+            creation_notice.print_if_created();
+            result?
+        }
     };
 
     print_result(&result, format)

@@ -3,6 +3,7 @@
 //! One thread reads blocks of complete lines while the client's event loop sends them. They are connected by a bounded
 //! queue, so input of any length is processed in constant memory.
 
+mod creation_notice;
 mod json;
 mod producer_options;
 
@@ -15,6 +16,7 @@ use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
 use client::{FailurePolicy, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+pub(crate) use creation_notice::CreationNotice;
 pub(crate) use json::is_hex_object;
 pub(crate) use producer_options::ProducerArgs;
 use record::Header;
@@ -193,6 +195,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         .encoding
         .build_encoder(&command.connection, &client, &command.topic)
         .await?;
+    let creation_notice = CreationNotice::prepare(&client, &command.topic).await?;
     let producer = Producer::new(client, options).await?;
 
     // Progress output would mix with the lines that the user is typing.
@@ -202,6 +205,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     let mut sender = LineSender {
         command: &command,
         encoder,
+        creation_notice,
         separator: separator.as_deref(),
         headers: command.headers(),
         line_number: 0,
@@ -273,6 +277,7 @@ fn unique_transaction_options() -> TransactionOptions {
 struct LineSender<'a> {
     command: &'a ProduceArgs,
     encoder: RecordEncoder,
+    creation_notice: CreationNotice,
     separator: Option<&'a [u8]>,
     /// Headers added to every record.
     headers: Vec<Header<'a>>,
@@ -304,6 +309,7 @@ impl LineSender<'_> {
                 InputFormat::Json => self.send_json(producer, lines).await,
                 InputFormat::Whole => self.send_text(producer, std::iter::once(&block[..])).await,
             };
+            self.creation_notice.print_if_created();
 
             match records {
                 Ok(records) => progress.add(records, block.len() as u64),
