@@ -1,7 +1,8 @@
 //! Record filter expressions, such as `value.price > 10 and not key contains 'test'`.
 //!
 //! This module does no I/O. Values are compared as exact decimals if both sides are numbers, and as text otherwise. A
-//! path through an array matches if any element matches.
+//! path through an array matches if any element matches. A path may leave out the `payload` of Kafka Connect's JSON
+//! envelope.
 
 mod parse;
 
@@ -131,6 +132,38 @@ impl RecordFilter {
     }
 }
 
+/// A field of a record's key or value, named as in a filter expression: `value.after.city`.
+#[derive(Debug)]
+pub enum RecordField {
+    /// The field at this path in the key.
+    Key(Vec<PathStep>),
+    /// The field at this path in the value.
+    Value(Vec<PathStep>),
+}
+
+impl RecordField {
+    /// Parses the name of a field.
+    ///
+    /// # Errors
+    /// Fails unless `text` is `key` or `value`, followed by a path.
+    pub fn parse(text: &str) -> Result<RecordField, SyntaxError> {
+        parse::parse_field(text)
+    }
+
+    /// Calls `visit` with the JSON text of the field: never if the record lacks it, and once for each element if the
+    /// path passes through an array.
+    pub fn visit(&self, record: &DecodedRecord<'_>, visit: &mut impl FnMut(&[u8])) {
+        let (bytes, path) = match self {
+            RecordField::Key(path) => (&record.key, path),
+            RecordField::Value(path) => (&record.value, path),
+        };
+
+        if let Some(bytes) = bytes {
+            visit_field(bytes, path, visit);
+        }
+    }
+}
+
 /// A substring that a record's raw bytes must contain for the record to match the filter. Searching for the substring
 /// is several times faster than decoding records, so it lets a search skip most of a topic quickly.
 #[derive(Debug)]
@@ -233,7 +266,7 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
 
     let mut exists = false;
     let mut passes = false;
-    json::visit_at_path(bytes, path, &mut |value| {
+    visit_field(bytes, path, &mut |value| {
         exists = true;
         passes |= match value {
             b"null" => test.matches_if_missing(),
@@ -245,6 +278,20 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
         passes
     } else {
         test.matches_if_missing()
+    }
+}
+
+/// Calls `visit` with each JSON value at `path`. If there is none, and `bytes` are Kafka Connect's envelope, looks for
+/// the path in the payload.
+fn visit_field(bytes: &[u8], path: &[PathStep], visit: &mut impl FnMut(&[u8])) {
+    let mut exists = false;
+    json::visit_at_path(bytes, path, &mut |value| {
+        exists = true;
+        visit(value);
+    });
+
+    if !exists && let Some(payload) = json::connect_payload(bytes) {
+        json::visit_at_path(payload, path, visit);
     }
 }
 

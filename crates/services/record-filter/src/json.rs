@@ -55,6 +55,26 @@ pub fn find_field<'a>(json: &'a [u8], name: &str) -> Option<&'a [u8]> {
     find_first(json, &[PathStep::Field(name.to_owned())])
 }
 
+/// Returns the payload of the envelope that Kafka Connect's `JsonConverter` writes: an object with a `schema`, a
+/// `payload`, and no other field. Returns `None` for any other text.
+pub fn connect_payload(json: &[u8]) -> Option<&[u8]> {
+    let mut cursor = Cursor::new(json);
+    cursor.expect(b'{')?;
+    let first = cursor.consume_field()?;
+    cursor.expect(b',')?;
+    let second = cursor.consume_field()?;
+    cursor.expect(b'}')?;
+
+    let (schema, payload) = match (first, second) {
+        ((b"schema", schema), (b"payload", payload)) => (schema, payload),
+        ((b"payload", payload), (b"schema", schema)) => (schema, payload),
+        _ => return None,
+    };
+
+    let is_connect_schema = schema.starts_with(b"{") || schema == b"null";
+    is_connect_schema.then_some(payload)
+}
+
 /// Returns whether `bytes` are exactly one JSON value, with optional whitespace around it.
 pub fn is_valid(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
@@ -233,12 +253,20 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Consumes one field of an object, and returns the raw contents of its name and the text of its value.
+    fn consume_field(&mut self) -> Option<(&'a [u8], &'a [u8])> {
+        let name = self.consume_string()?;
+        self.expect(b':')?;
+        let value = self.consume_value()?;
+
+        Some((name, value))
+    }
+
     fn visit_fields(&mut self, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) -> Option<()> {
         self.expect(b'{')?;
         while self.peek()? != b'}' {
-            let key = self.consume_string()?;
-            self.expect(b':')?;
-            visit(key, self.consume_value()?);
+            let (key, value) = self.consume_field()?;
+            visit(key, value);
             if self.peek()? == b',' {
                 self.position += 1;
             }
@@ -263,7 +291,7 @@ impl<'a> Cursor<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::{PathStep, find_field, unquote, visit_at_path};
+    use super::{PathStep, connect_payload, find_field, unquote, visit_at_path};
 
     fn find_all(json: &str, path: &[PathStep]) -> Vec<String> {
         let mut all = Vec::new();
@@ -275,6 +303,24 @@ mod tests {
 
     fn field_step(name: &str) -> PathStep {
         PathStep::Field(name.to_owned())
+    }
+
+    #[test]
+    fn only_an_object_of_schema_and_payload_is_a_connect_envelope() {
+        for (json, payload) in [
+            (r#"{"schema":{},"payload":{"a":1}}"#, Some(r#"{"a":1}"#)),
+            (r#" { "payload": "x", "schema": null } "#, Some(r#""x""#)),
+            (r#"{"schema":{},"payload":1,"trace":2}"#, None),
+            (r#"{"schema":"public","payload":1}"#, None),
+            (r#"{"payload":1}"#, None),
+            (r#"{"schema":{},"payload":{"a":"#, None),
+        ] {
+            assert_eq!(
+                connect_payload(json.as_bytes()),
+                payload.map(str::as_bytes),
+                "{json}"
+            );
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Filter expression parser. `not` binds tighter than `and`, which binds tighter than `or`.
 
-use super::{CompareOp, Expression, Literal, Operand, Predicate};
+use super::{CompareOp, Expression, Literal, Operand, Predicate, RecordField};
 use crate::json::PathStep;
 use regex::bytes::{Regex, RegexBuilder};
 use std::fmt;
@@ -55,17 +55,28 @@ const COMPARE_OPERATORS: [(&str, CompareOp); 8] = [
 ];
 
 pub(super) fn parse(text: &str) -> Result<Expression, SyntaxError> {
-    let mut parser = Parser {
-        tokens: tokenize(text)?,
-        position: 0,
-        end: text.chars().count(),
-        depth: 0,
-    };
+    let mut parser = Parser::new(text)?;
 
     let expression = parser.parse_or()?;
     match parser.tokens.get(parser.position) {
         None => Ok(expression),
         Some(_) => Err(parser.syntax_error("expected `and` or `or`")),
+    }
+}
+
+/// Parses `key` or `value` with a path of at least one step.
+pub(super) fn parse_field(text: &str) -> Result<RecordField, SyntaxError> {
+    let mut parser = Parser::new(text)?;
+
+    let field = match parser.parse_operand()? {
+        Operand::Key(path) if !path.is_empty() => RecordField::Key(path),
+        Operand::Value(path) if !path.is_empty() => RecordField::Value(path),
+        _ => return Err(parser.syntax_error("expected a field of the key or the value")),
+    };
+
+    match parser.peek() {
+        None => Ok(field),
+        Some(_) => Err(parser.syntax_error("expected nothing after the field")),
     }
 }
 
@@ -165,6 +176,15 @@ struct Parser {
 }
 
 impl Parser {
+    fn new(text: &str) -> Result<Parser, SyntaxError> {
+        Ok(Parser {
+            tokens: tokenize(text)?,
+            position: 0,
+            end: text.chars().count(),
+            depth: 0,
+        })
+    }
+
     fn syntax_error(&self, reason: impl Into<String>) -> SyntaxError {
         let position = match self.tokens.get(self.position) {
             Some((start, _)) => *start,

@@ -1,4 +1,4 @@
-use super::{DecodedRecord, Headers, RecordFilter};
+use super::{DecodedRecord, Headers, RecordField, RecordFilter};
 use std::borrow::Cow;
 
 fn filter_matches(expression: &str) -> bool {
@@ -146,4 +146,39 @@ fn key_filter_matches_exactly_and_text_filter_matches_substrings() {
         !RecordFilter::with_key("lagos").matches(&record)
             && !RecordFilter::containing("Lagos").matches(&record)
     );
+}
+
+#[test]
+fn paths_may_leave_out_the_payload_of_a_connect_envelope() {
+    let value = br#"{"schema":{"type":"struct"},"payload":{"after":{"city":"Oslo"}}}"#;
+    let record = DecodedRecord {
+        partition: 0,
+        offset: 0,
+        timestamp: 0,
+        size: 0,
+        key: None,
+        value: Some(Cow::Borrowed(value)),
+        headers: &Headers::new,
+    };
+
+    for (expression, expected) in [
+        ("value.after.city = 'Oslo'", true),
+        ("value.payload.after.city = 'Oslo'", true),
+        ("value.schema.type = 'struct'", true),
+        ("value.after.city = null", false),
+        ("value.before.city = null", true),
+    ] {
+        let filter = RecordFilter::parse(expression).expect(expression);
+        assert_eq!(filter.matches(&record), expected, "{expression}");
+    }
+}
+
+#[test]
+fn field_is_a_path_in_the_key_or_the_value() {
+    for valid in ["key.id", "value['a b'][0].c"] {
+        assert!(RecordField::parse(valid).is_ok(), "{valid}");
+    }
+    for invalid in ["", "value", "offset", "city", "value.a = 1"] {
+        assert!(RecordField::parse(invalid).is_err(), "{invalid}");
+    }
 }
