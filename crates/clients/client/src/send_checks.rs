@@ -73,6 +73,7 @@ fn admin(admin: &Admin) {
     is_send(admin.cluster_backup(any()));
     is_send(admin.commit_group_offsets(any(), any()));
     is_send(admin.commit_member_offsets(any(), any()));
+    is_send(admin.group_authorized_operations(any()));
     is_send(admin.create_acls(any()));
     is_send(admin.create_partitions(any(), any(), any()));
     is_send(admin.create_token(any(), any(), any()));

@@ -65,6 +65,11 @@ class Page {
     return this.#failures.values().next().value?.errorMessage ?? null;
   }
 
+  /** Whether the failure that `errorMessage` describes is a missing permission. */
+  get isDenied() {
+    return this.#failures.values().next().value?.isDenied ?? false;
+  }
+
   get since() {
     return this.#failures.values().next().value?.since ?? null;
   }
@@ -124,7 +129,8 @@ class Page {
       if (error.name === "AbortError" || this.signal.aborted) return;
       if (error instanceof ApiError && error.status === 401) state.login ?? showLogin(null);
       else if (!(error instanceof ApiError)) console.error(error);
-      this.#failures.set(job, { errorMessage: error.message, since: this.#lastSuccess.get(job) ?? null });
+      const since = this.#lastSuccess.get(job) ?? null;
+      this.#failures.set(job, { errorMessage: error.message, isDenied: error.status === 403, since });
     }
     this.update();
   }

@@ -4,12 +4,11 @@ pub(crate) mod acls;
 pub(crate) mod quotas;
 pub(crate) mod users;
 
-use crate::UserContext;
 use crate::caller::Caller;
 use crate::response::{HandlerResult, ok_json_response};
 use acls::{AclView, OperationsByType, RoleView};
 use authorizer::{AclFilter, Operation};
-use client::{ConfigResource, Error};
+use client::{Admin, ConfigResource, Error};
 use quotas::QuotaView;
 use serde::Serialize;
 use types::ErrorCode;
@@ -64,7 +63,7 @@ pub(crate) async fn get_access(Caller { service, ctx, .. }: Caller) -> HandlerRe
 
     let acls = ctx.admin.acls(&AclFilter::MATCH_ALL).await;
     let allows_everyone = if acls.is_ok() {
-        allows_everyone_if_no_acl(&ctx).await
+        allows_everyone_if_no_acl(&ctx.admin).await
     } else {
         None
     };
@@ -86,11 +85,10 @@ pub(crate) async fn get_access(Caller { service, ctx, .. }: Caller) -> HandlerRe
     }))
 }
 
-/// Returns a broker's `allow.everyone.if.no.acl.found`, or `None` if the broker does not report it to this user.
-async fn allows_everyone_if_no_acl(ctx: &UserContext) -> Option<bool> {
-    let node = ctx.client.metadata().brokers.keys().next().copied();
-    let configs = ctx
-        .admin
+/// Returns a broker's `allow.everyone.if.no.acl.found`, or `None` if the broker does not report it to `admin`.
+pub(crate) async fn allows_everyone_if_no_acl(admin: &Admin) -> Option<bool> {
+    let node = admin.client().metadata().brokers.keys().next().copied();
+    let configs = admin
         .describe_configs(&ConfigResource::Broker(node))
         .await
         .ok()?;

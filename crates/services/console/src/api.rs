@@ -15,8 +15,8 @@ use crate::schemas::SchemaRequest;
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
     ConsoleService, audit, cluster, configs, data_loss, group_list, groups, login, mirrors,
-    offset_reset, overview, produce, reassignments, records, search, sql, topic_details,
-    topic_list, topics, transactions,
+    offset_reset, overview, permissions, produce, reassignments, records, search, sql,
+    topic_details, topic_list, topics, transactions,
 };
 use auth::{Credentials, Secret};
 use axum::handler::Handler;
@@ -122,6 +122,9 @@ fn public_routes() -> DocumentedRouter {
 fn read_only_routes() -> DocumentedRouter {
     DocumentedRouter::default()
         .route(describe_session, get_endpoint("/api/session", "Shows the current user and the actions that this console allows"))
+        .route(permissions::on_cluster, get_endpoint("/api/permissions", "Lists your operations on the cluster, and whether you may create topics, write to topics and abort transactions"))
+        .route(permissions::on_topic, get_endpoint("/api/topics/{topic}/permissions", "Lists your operations on a topic"))
+        .route(permissions::on_group, get_endpoint("/api/groups/{group}/permissions", "Lists your operations on a group"))
         .route(overview::get_overview, get_endpoint("/api/overview", "Shows problems with suggested actions, brokers, the groups with the most lag, and the history of the last `since` ms").with_query_params(&["since:integer"]))
         .route(topics::list_topics, get_endpoint("/api/topics", "Lists topics"))
         .route(topic_list::list_topics, get_endpoint("/api/topic-list", "Shows one page of the filtered and sorted topics, with sizes, rates and consumers").with_query_params(LIST_PARAMS))
@@ -131,7 +134,7 @@ fn read_only_routes() -> DocumentedRouter {
         .route(data_loss::estimate, get_endpoint("/api/topics/{topic}/effect", "Estimates the records that a change deletes, and lists the groups that have not read them").with_query_params(&["retention_ms:integer", "retention_bytes:integer", "compact:boolean", "remote:boolean", "all:boolean"]))
         .route(topic_details::get_tiers, get_endpoint("/api/topics/{topic}/tiers", "Shows each partition's local and remote offsets and sizes"))
         .route(configs::get_topic_configs, get_endpoint("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"))
-        .route(search::handle_search, lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").with_query_params(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]))
+        .route(search::handle_search, lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").with_query_params(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean", "column"]))
         .route(records::get_record, get_endpoint("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"))
         .route(search::download, lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").with_query_params(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]))
         .route(SchemaRequest::list_subjects, get_endpoint("/api/schemas", "Lists subjects with their latest version, compatibility level and topics"))

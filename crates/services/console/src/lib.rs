@@ -27,6 +27,7 @@ mod mirrors;
 mod offset_reset;
 mod oidc;
 mod overview;
+mod permissions;
 mod plan_execution;
 mod produce;
 mod query;

@@ -3,6 +3,7 @@
 
 mod groups;
 mod history;
+mod metadata_checks;
 mod notice;
 
 use crate::caller::Caller;
@@ -10,7 +11,7 @@ use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, timestamps};
 use admin_tools::{ClusterHealth, HealthFinding};
-use client::{BrokerNode, BrokerStatus, Error, Isolation, LogDirDescription};
+use client::{BrokerNode, BrokerStatus, Error, ErrorCode, Isolation, LogDirDescription};
 use futures_util::future::join_all;
 use groups::GroupsSummary;
 use history::ClusterHistory;
@@ -37,13 +38,28 @@ struct BrokerReport {
 #[derive(Serialize)]
 struct Overview<'a> {
     notes: Vec<Notice>,
-    sizes: Section<ClusterSizes>,
+    /// Why the full health check did not run. `notes` then has only the problems that the user's metadata shows.
+    health_failure: Option<HealthFailure>,
+    sizes: ClusterSizes,
     groups: Section<GroupsSummary>,
     brokers: Vec<BrokerSummary<'a>>,
     history: Option<ClusterHistory>,
     /// Loaded only if the brokers keep no history.
     end_offsets: Option<Section<EndOffsets>>,
     at_ms: i64,
+}
+
+#[derive(Serialize)]
+struct HealthFailure {
+    error_message: String,
+    is_denied: bool,
+}
+
+/// The outcome of the health check, or of the checks that replace it.
+struct HealthReport {
+    notices: Vec<Notice>,
+    sizes: ClusterSizes,
+    failure: Option<HealthFailure>,
 }
 
 #[derive(Serialize)]
@@ -89,7 +105,8 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
 
     let brokers = query_brokers(&ctx, period_ms).await?;
 
-    let mut notices = health.as_ref().map(health_notices).unwrap_or_default();
+    let health = report_health(&ctx, health, &brokers).await?;
+    let mut notices = health.notices;
     notices.extend(brokers.iter().flat_map(disk_notices));
     let groups = match groups::notices_and_summary(&ctx).await {
         Ok((group_notices, summary)) => {
@@ -112,13 +129,10 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         None => Some(sum_end_offsets(&ctx).await.into()),
     };
 
-    let sizes = health.map(|health| ClusterSizes {
-        topics: health.topics,
-        partitions: health.partitions,
-    });
     Ok(ok_json_response(&Overview {
         notes: notices,
-        sizes: sizes.into(),
+        health_failure: health.failure,
+        sizes: health.sizes,
         groups,
         brokers: brokers.iter().map(broker_summary).collect(),
         history,
@@ -136,6 +150,44 @@ fn requested_period_ms(query: &Query) -> Result<i64, HttpError> {
         )));
     }
     Ok(period_ms)
+}
+
+/// Summarizes the health check. If it has failed, as it does for a user who may not describe the cluster, reports the
+/// offline `brokers` and the state of the user's topics instead.
+async fn report_health(
+    ctx: &UserContext,
+    health: Result<ClusterHealth, Error>,
+    brokers: &[BrokerReport],
+) -> Result<HealthReport, Error> {
+    let error = match health {
+        Ok(health) => {
+            return Ok(HealthReport {
+                notices: health_notices(&health),
+                sizes: ClusterSizes {
+                    topics: health.topics,
+                    partitions: health.partitions,
+                },
+                failure: None,
+            });
+        }
+        Err(error) => error,
+    };
+
+    let topics = ctx.admin.list_topics().await?;
+    let offline = brokers.iter().filter(|broker| broker.status.is_none());
+    let offline_ids: Vec<i32> = offline.map(|broker| broker.node.id).collect();
+
+    Ok(HealthReport {
+        notices: metadata_checks::notices(&offline_ids, &topics),
+        sizes: ClusterSizes {
+            topics: topics.len(),
+            partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
+        },
+        failure: Some(HealthFailure {
+            error_message: error.to_string(),
+            is_denied: error.code() == Some(ErrorCode::ClusterAuthorizationFailed),
+        }),
+    })
 }
 
 /// Queries all brokers concurrently.

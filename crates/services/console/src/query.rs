@@ -29,6 +29,14 @@ impl Query {
             .map(|(_, value)| value.as_str())
     }
 
+    /// Returns the values of a parameter that may be repeated.
+    pub(crate) fn get_all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.0
+            .iter()
+            .filter(move |(parameter, _)| parameter == name)
+            .map(|(_, value)| value.as_str())
+    }
+
     /// Parses a parameter with `FromStr`.
     pub(crate) fn get_parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, HttpError> {
         let invalid =

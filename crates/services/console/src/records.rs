@@ -3,7 +3,9 @@
 use crate::caller::Caller;
 use crate::dead_letters::DeadLetterOrigin;
 use crate::editable_json::EditableJson;
-use crate::render::{DecodedField, FieldView, RecordRenderer, header, payload_label};
+use crate::render::{
+    DecodedField, FieldView, MAX_FULL_VIEW_BYTES, RecordRenderer, header, payload_label,
+};
 use crate::response::{HandlerResult, HttpError, JsonInteger, ok_json_response};
 use crate::schemas::RecordSchema;
 use crate::{REQUEST_TIMEOUT, UserContext, dead_letters, editable_json, schemas};
@@ -65,6 +67,9 @@ struct FullRecord {
 struct FullField {
     #[serde(flatten)]
     view: FieldView,
+    /// The payload alone, if the data is Kafka Connect's JSON envelope.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<FieldView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     edit: Option<EditableJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -328,6 +333,7 @@ fn full_field(
 
     FullField {
         view: field.full_view(raw),
+        payload: field.payload_view(MAX_FULL_VIEW_BYTES),
         edit,
         schema: None,
     }

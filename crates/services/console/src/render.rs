@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use client::PartitionRecords;
 use parking_lot::Mutex;
 use record::RecordView;
-use record_filter::filter::{DecodedRecord, Headers, decode_integer};
+use record_filter::filter::{DecodedRecord, Headers, RecordField, decode_integer};
 use record_filter::json;
 use schema_formats::avro::JsonForm;
 use schema_formats::data::SchemaRecordDecoder;
@@ -24,6 +24,8 @@ use std::ops::ControlFlow;
 
 /// Maximum bytes of a key or value in a record list.
 const PREVIEW_BYTES: usize = 600;
+/// Maximum bytes of a field that a record list shows as a column.
+const COLUMN_BYTES: usize = 200;
 /// Maximum bytes of a value in the full record view.
 pub(crate) const MAX_FULL_VIEW_BYTES: usize = 2 << 20;
 
@@ -75,6 +77,9 @@ pub(crate) struct RecordRow {
     is_dead_letter: bool,
     headers: usize,
     bytes: usize,
+    /// The text of each requested column, or `None` where the record lacks the field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    columns: Vec<Option<String>>,
 }
 
 impl<'a> DecodedField<'a> {
@@ -95,9 +100,28 @@ impl<'a> DecodedField<'a> {
         }
     }
 
-    /// Returns a truncated preview for record lists.
+    /// Returns a truncated preview for record lists. It leaves out Kafka Connect's envelope, whose schema would fill
+    /// the preview and is the same in every record.
     pub(crate) fn preview(&self) -> FieldView {
-        self.truncated_view(PREVIEW_BYTES)
+        self.payload_view(PREVIEW_BYTES)
+            .unwrap_or_else(|| self.truncated_view(PREVIEW_BYTES))
+    }
+
+    /// Returns up to `bytes_max` bytes of the payload, if this is Kafka Connect's JSON envelope.
+    pub(crate) fn payload_view(&self, bytes_max: usize) -> Option<FieldView> {
+        let payload = json::connect_payload(&self.bytes)?;
+        // `connect_payload` does not validate the text.
+        if self.format() != "json" {
+            return None;
+        }
+
+        Some(FieldView {
+            format: "json",
+            text: utf8_prefix(payload, bytes_max).into_owned(),
+            bytes: payload.len(),
+            is_truncated: payload.len() > bytes_max,
+            base64: None,
+        })
     }
 
     fn truncated_view(&self, bytes_max: usize) -> FieldView {
@@ -188,7 +212,7 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
         return None;
     }
 
-    let connect_payload = connect_payload(value);
+    let connect_payload = json::connect_payload(value);
     let payload = connect_payload.unwrap_or(value);
     let has = |name: &str| json::find_field(payload, name).is_some();
 
@@ -203,13 +227,6 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-/// Returns the `payload` field of a JSON object that also has a `schema` field, as Kafka Connect writes it.
-fn connect_payload(value: &[u8]) -> Option<&[u8]> {
-    let payload = json::find_field(value, "payload")?;
-    let has_schema = json::find_field(value, "schema").is_some();
-    has_schema.then_some(payload)
 }
 
 fn debezium_label(event: &[u8]) -> &'static str {
@@ -439,8 +456,13 @@ impl<'a> RecordRenderer<'a> {
         })
     }
 
-    /// Formats a record as one row of the console's record list.
-    pub(crate) fn to_list_row(&self, partition: i32, record: &RecordView<'_>) -> RecordRow {
+    /// Formats a record as one row of the console's record list, with the fields in `columns`.
+    pub(crate) fn to_list_row(
+        &self,
+        partition: i32,
+        record: &RecordView<'_>,
+        columns: &[RecordField],
+    ) -> RecordRow {
         let key = self.key(record);
         let value = self.value(record);
 
@@ -458,8 +480,48 @@ impl<'a> RecordRenderer<'a> {
             is_dead_letter,
             headers: header_count,
             bytes: record.size(),
+            columns: self.column_texts(partition, record, columns),
         }
     }
+
+    /// Returns the text of each of `columns`, after decoding and masking.
+    fn column_texts(
+        &self,
+        partition: i32,
+        record: &RecordView<'_>,
+        columns: &[RecordField],
+    ) -> Vec<Option<String>> {
+        if columns.is_empty() {
+            return Vec::new();
+        }
+
+        self.with_decoded_record(partition, record, |decoded| {
+            columns
+                .iter()
+                .map(|field| column_text(field, decoded))
+                .collect()
+        })
+    }
+}
+
+/// Returns the text of a field, truncated to [`COLUMN_BYTES`], or `None` if the record lacks it. The values from the
+/// elements of an array are separated by commas.
+fn column_text(field: &RecordField, record: &DecodedRecord<'_>) -> Option<String> {
+    let mut joined: Option<String> = None;
+    field.visit(record, &mut |value| match &mut joined {
+        None => joined = Some(json::unquote(value).into_owned()),
+        Some(text) if text.len() <= COLUMN_BYTES => {
+            text.push_str(", ");
+            text.push_str(&json::unquote(value));
+        }
+        Some(_) => {}
+    });
+
+    let text = joined?;
+    if text.len() <= COLUMN_BYTES {
+        return Some(text);
+    }
+    Some(format!("{}…", utf8_prefix(text.as_bytes(), COLUMN_BYTES)))
 }
 
 /// Returns whether a key or value has a schema header, or starts like a schema ID.
@@ -477,7 +539,8 @@ pub(crate) fn header<'r>(record: &RecordView<'r>, name: &str) -> Option<&'r [u8]
 
 #[cfg(test)]
 mod tests {
-    use super::{DecodedField, payload_label};
+    use super::{COLUMN_BYTES, DecodedField, column_text, payload_label};
+    use record_filter::filter::{DecodedRecord, Headers, RecordField};
     use std::borrow::Cow;
 
     fn decoded_field(bytes: &[u8]) -> DecodedField<'_> {
@@ -520,6 +583,48 @@ mod tests {
                 .text
                 .contains('\u{fffd}')
         );
+    }
+
+    #[test]
+    fn preview_of_a_connect_envelope_is_its_payload() {
+        let envelope = format!(
+            r#"{{"schema":{{"name":"{}"}},"payload":{{"id":7}}}}"#,
+            "n".repeat(1_000)
+        );
+
+        let preview = decoded_field(envelope.as_bytes()).preview();
+        assert_eq!(preview.text, r#"{"id":7}"#);
+        assert!(!preview.is_truncated);
+    }
+
+    #[test]
+    fn columns_have_the_exact_and_bounded_text_of_their_fields() {
+        let long = "x".repeat(COLUMN_BYTES);
+        let payload = format!(
+            r#"{{"id":9007199254740993,"items":[{{"n":"a"}},{{"n":2}}],"long":"{long}y"}}"#
+        );
+        let value = format!(r#"{{"schema":null,"payload":{payload}}}"#);
+        let record = DecodedRecord {
+            partition: 0,
+            offset: 0,
+            timestamp: 0,
+            size: 0,
+            key: None,
+            value: Some(Cow::Borrowed(value.as_bytes())),
+            headers: &Headers::new,
+        };
+
+        let truncated = format!("{long}…");
+        for (name, expected) in [
+            ("value.id", Some("9007199254740993")),
+            ("value.items.n", Some("a, 2")),
+            ("value.long", Some(truncated.as_str())),
+            ("value.missing", None),
+            ("key.id", None),
+        ] {
+            let field = RecordField::parse(name).unwrap();
+            assert_eq!(column_text(&field, &record).as_deref(), expected, "{name}");
+        }
     }
 
     #[test]

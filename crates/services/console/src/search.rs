@@ -436,7 +436,7 @@ impl PartitionSearchState {
 
             let is_among_newest = newest.try_insert(timestamp, partition, offset);
             if is_among_newest {
-                let row = renderer.to_list_row(partition, record);
+                let row = renderer.to_list_row(partition, record, &criteria.columns);
                 matches.push(((timestamp, partition, offset), row));
             }
             ControlFlow::Continue(())
@@ -536,7 +536,7 @@ fn newest_matching_rows(
             lacks_schema = true;
         }
         if criteria.matches(renderer, records.partition, record) {
-            rows.push_back(renderer.to_list_row(records.partition, record));
+            rows.push_back(renderer.to_list_row(records.partition, record, &criteria.columns));
         }
 
         // Send only the newest matches from each fetch, because a user cannot read thousands of records per second.

@@ -56,6 +56,8 @@ impl UserContext {
     pub(crate) async fn producer(&self) -> Result<&Producer, HttpError> {
         let options = client::ProducerOptions {
             linger: Duration::ZERO,
+            // A misspelled or just deleted topic must be an error.
+            auto_create_topics: false,
             ..client::ProducerOptions::default()
         };
         Ok(self

@@ -56,6 +56,14 @@ export async function click(name) {
   await ((await dialog.count()) ? dialog : page).getByRole("button", { name, exact: true }).first().click();
 }
 
+/** Waits for the button `expected`, and then checks that no button's name matches `forbidden`. */
+export async function ensureOffers(expected, forbidden) {
+  await page.getByRole("button", { name: expected, exact: true }).first().waitFor();
+
+  const offered = await page.getByRole("button", { name: forbidden }).allInnerTexts();
+  ensure(!offered.length, `the page offers actions that the user may not take: ${offered}`);
+}
+
 const nextFrames = () => page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve))));
 
 async function checkAccessibility(name, options) {

@@ -135,6 +135,31 @@ async function lineage() {
   await waitForNodes("topic:_schemas");
 }
 
+/** Returns whether the last character of a link is drawn where a user can see it. Runs in the browser. */
+function showsLastCharacter(link) {
+  const walker = document.createTreeWalker(link, NodeFilter.SHOW_TEXT);
+  const text = walker.lastChild();
+  const range = document.createRange();
+  range.setStart(text, text.length - 1);
+  range.setEnd(text, text.length);
+
+  const { x, y, width, height } = range.getBoundingClientRect();
+  return link.contains(document.elementFromPoint(x + width / 2, y + height / 2));
+}
+
+/** Regression test: Debezium's topics differ only at their end, which was cut off. */
+async function longNames() {
+  const topic = "production-eu-west-1.postgres-primary.inventory_service.public.customers";
+  cli(`topic create ${topic} --partitions 1`);
+  await commit("lakehouse", [topic, 0]);
+
+  for (const path of ["topics?find=production", "groups/lakehouse", "lineage?find=production"]) {
+    await page.goto(`${base}/${path}`);
+    const isVisible = await page.locator(`main a[href="/topics/${topic}"]`).evaluate(showsLastCharacter);
+    ensure(isVisible, `${path} cuts off the end of a long name`);
+  }
+}
+
 async function readOnlyMode() {
   await page.goto(`${readOnly}/topics`);
   await row("orders").waitFor();
@@ -177,6 +202,16 @@ async function permissions() {
   }
   await waitForKeys("tbody tr", ["rides"], true);
   await waitForText("Sizes require the Describe permission on the cluster.");
+  const mayCreate = async () => {
+    const response = await context.request.get(`${secured}/api/permissions`);
+    return (await response.json()).can_create_topics;
+  };
+  ensure(!(await mayCreate()), "a reader is offered to create topics");
+
+  // The brokers report no permissions for a prefix that has no topics yet.
+  asAdmin("acl allow alice create --topic alice-*");
+  await eventually("alice is offered to create topics", mayCreate);
+  await page.reload();
   await click("Create topic");
   await page.getByLabel("Name", { exact: true }).fill("forbidden");
   await click("Create");
@@ -185,4 +220,4 @@ async function permissions() {
   await waitForNodes("topic:rides");
 }
 
-await run(emptyCluster, createTopic, createData, topicList, groupList, lineage, readOnlyMode, permissions);
+await run(emptyCluster, createTopic, createData, topicList, groupList, lineage, longNames, readOnlyMode, permissions);

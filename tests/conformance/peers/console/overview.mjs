@@ -1,7 +1,9 @@
 // Tests the overview and the group page: node overview.mjs BINARY BOOTSTRAP thalweg|kafka URL READ_ONLY_URL SECURED_URL
 
 import { execFileSync, spawn } from "node:child_process";
-import { DEADLINE, allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
+import {
+  DEADLINE, allowFailedRequests, check, click, context, ensure, ensureOffers, page, run, waitForText,
+} from "./browser.mjs";
 
 const [binary, bootstrap, target, base, readOnly, secured] = process.argv.slice(2);
 const isKafka = target === "kafka";
@@ -156,13 +158,25 @@ async function permissions() {
   ];
   for (const response of responses) ensure(response.status() === 403, `${response.url()} returned ${response.status()} to a user without permissions`);
   ensure((await context.request.post(`${secured}/api/groups/shipping/offsets`, { ...admin, data })).ok(), "the administrator cannot reset offsets");
-  ensure((await context.request.delete(`${secured}/api/groups/shipping`, admin)).ok(), "the administrator cannot delete the group");
   await page.goto(secured);
   await page.getByLabel("Username").fill("alice");
   await page.getByLabel("Password").fill("ali");
   await click("Log in");
   await waitForText(/requires the Describe permission on the cluster/);
+  await waitForText("Only some checks could run.");
+  const misleading = page.getByText(/No problems found|Not enough history|Fullest disk/);
+  ensure(!(await misleading.count()), "the overview shows what it was not allowed to check");
   await check("the overview without permissions");
+
+  const acl = { type: "GROUP", name: "shipping", pattern: "LITERAL", principal: "User:alice", host: "*" };
+  const add = [{ ...acl, operation: "READ", permission: "ALLOW" }];
+  await context.request.post(`${secured}/api/access/acls`, { ...admin, data: { add } });
+  await page.goto(`${secured}/groups/shipping`);
+  await ensureOffers("Reset offsets", /Delete/);
+
+  await context.clearCookies();
+  const deletion = await context.request.delete(`${secured}/api/groups/shipping`, admin);
+  ensure(deletion.ok(), "the administrator cannot delete the group");
 }
 
 await run(createGroups, traffic, overview, readOnlyMode, resetAndDelete, shareGroupOffsets, permissions);

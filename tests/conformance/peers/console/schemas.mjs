@@ -3,7 +3,9 @@
 
 import { execFileSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
-import { allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
+import {
+  allowFailedRequests, check, click, context, ensure, ensureOffers, page, run, waitForText,
+} from "./browser.mjs";
 
 const [binary, dir, broker, consoleAddress, readOnlyAddress, securedBroker, securedAddress, registryAddress] = process.argv.slice(2);
 const [base, readOnly, secured, registry] = [consoleAddress, readOnlyAddress, securedAddress, registryAddress].map((address) => `http://${address}`);
@@ -58,6 +60,7 @@ async function serverEnforcesSchemas() {
   await expectStatus(produce("customers", { key: { text: "seven" }, value: null }), 422, "the key does not match");
   await expectStatus(produce("notes", { value: { json: "{}" } }), 422, "has no schema");
   await expectStatus(produce("orders", { value: { json: "{}", raw: true } }), 400);
+  await expectStatus(produce("misspelled", { value: { text: "plain" } }), 404);
   const note = await expectStatus(produce("notes", { value: { text: "plain" } }), 200);
   await expectStatus(produce("orders", { like: { topic: "notes", ...note } }), 422, "was not written with this subject");
   const refund = await stored("orders", await expectStatus(produce("orders", { value: { text: '{"order":"o-1"}', message: "Refund" } }), 200));
@@ -111,6 +114,32 @@ async function recordBrowser() {
   await fill("Value", "not protobuf");
   await click("Produce");
   await waitForText("not protobuf", "tbody");
+}
+
+/** Regression test: the rows of Kafka Connect's JSON showed only the start of their schema. */
+async function connectEnvelope() {
+  const fields = Array.from({ length: 30 }, (_, index) => ({ type: "string", field: `column_${index}` }));
+  const envelope = (payload) => JSON.stringify({ schema: { type: "struct", fields }, payload });
+  const change = (id, city) => ({ before: null, after: { id, "home city": city }, source: {}, op: "c" });
+  const line = (id, city) => `${envelope({ id })}|${envelope(change(id, city))}\n`;
+  thalweg(["produce", "changes", "--key-separator", "|"], line(1, "Oslo") + line(2, "Lima"));
+
+  await page.goto(`${base}/topics/changes`);
+  await waitForText('{"id":2}', "tbody");
+  await waitForText('"home city":"Lima"', "tbody");
+
+  await click("Columns");
+  await page.getByLabel("value.after['home city']").check();
+  await check("the columns dialog");
+  await click("Show columns");
+  await page.getByRole("searchbox").fill("value.after.id = 1");
+  await click("Search");
+  await waitForText(/^1 record, newest first/);
+
+  await page.getByRole("cell", { name: "Oslo", exact: true }).click();
+  const shown = await page.getByRole("group", { name: "Value", exact: true }).innerText();
+  ensure(shown.includes("Oslo") && !shown.includes("column_0"), `the record panel shows ${shown}`);
+  await check("a record with columns");
 }
 
 /** An edited copy keeps the version of its original, and a tombstone keeps the key's bytes. */
@@ -300,6 +329,9 @@ async function permissions() {
   await page.getByRole("link", { name: "mine-value" }).click();
   await page.getByRole("button", { name: "New version" }).waitFor();
   ensure((await countButtons(/Delete|Edit/)) === 0, "the console offers changes that the user may not make");
+  await page.getByRole("link", { name: "mine", exact: true }).click();
+  await ensureOffers("Produce record", /Delete topic|Add partitions/);
+
   const audit = readFileSync(`${dir}/audit.log`, "utf8").split("\n").filter((line) => line.includes("User:alice") && line.includes('"Console"'));
   for (const [operation, isAllowed] of [["WRITE", true], ["DELETE", false]]) {
     const expected = `"operation":"${operation}","resource":"TOPIC:mine","allowed":${isAllowed}`;
@@ -307,4 +339,7 @@ async function permissions() {
   }
 }
 
-await run(createData, serverEnforcesSchemas, recordBrowser, editing, redriving, browsing, evolving, deleting, readOnlyAndForeignRegistry, permissions);
+await run(
+  createData, serverEnforcesSchemas, recordBrowser, connectEnvelope, editing, redriving, browsing, evolving, deleting,
+  readOnlyAndForeignRegistry, permissions,
+);

@@ -14,6 +14,7 @@ use protocol::messages::describe_acls_response::DescribeAclsResource;
 use protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use protocol::messages::describe_client_quotas_response::EntryData;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
+use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -80,6 +81,39 @@ impl Admin {
         self.client
             .with_retries("cannot describe authorized operations", attempt)
             .await
+    }
+
+    /// Returns this client's authorized operations on a group of any type. The group need not exist.
+    ///
+    /// # Errors
+    /// Fails if the client may not describe the group, or if its coordinator does not respond.
+    pub async fn group_authorized_operations(
+        &self,
+        group: &str,
+    ) -> Result<AuthorizedOperations, Error> {
+        let context = format!("cannot describe authorized operations on group {group}");
+        let request = DescribeGroupsRequest {
+            groups: vec![Cow::Borrowed(group)],
+            include_authorized_operations: true,
+            ..DescribeGroupsRequest::default()
+        };
+
+        let attempt = async || {
+            let (channel, _) = self.connect_to_coordinator(group).await?;
+            // Version 3 is the first that reports authorized operations. From version 6 on, the response has an error
+            // instead of them, unless the group is a classic one.
+            let version = channel.negotiate_version::<DescribeGroupsRequest<'_>>(3..=5)?;
+            let frame = channel.send(&request, version).await?;
+            let response = frame.decode()?;
+
+            let Some(described) = response.groups.first() else {
+                return Err(Error::empty_response(&context));
+            };
+            Error::check_error_code(&context, described.error_code, None)?;
+            Ok(AuthorizedOperations(described.authorized_operations))
+        };
+
+        self.client.with_retries(&context, attempt).await
     }
 
     /// Returns this client's authorized operations on the cluster.

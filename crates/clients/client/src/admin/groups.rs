@@ -188,7 +188,10 @@ impl Admin {
     }
 
     /// Returns a connection to a group's coordinator, and the coordinator's node ID.
-    async fn connect_to_coordinator(&self, group: &str) -> Result<(Channel, i32), Error> {
+    pub(super) async fn connect_to_coordinator(
+        &self,
+        group: &str,
+    ) -> Result<(Channel, i32), Error> {
         let node = self
             .client
             .find_coordinator(CoordinatorKind::Group, group)

@@ -8,6 +8,9 @@ const HEIGHT = 170;
 const SERIES_COLORS = 6;
 const isKnown = (value) => value !== null && value !== undefined;
 
+/** Returns whether any of `series` has the two values that a line needs. */
+export const hasData = (series) => series.some(({ values }) => values.filter(isKnown).length >= 2);
+
 /** Renders a sparkline for a table row. */
 export function spark(values, label) {
   const known = (values ?? []).filter(isKnown);
@@ -25,14 +28,15 @@ export function spark(values, label) {
  * turns a value into text with its unit. `steps` optionally lists the allowed distances between y-axis ticks, and `max`
  * fixes the top of that axis.
  */
-export function chart({ title, times, series, format, steps, max, empty = "Not enough history yet." }) {
+export function chart({ title, times, series, format, steps, max }) {
   const latest = ({ values }) => format(values.findLast(isKnown));
-  const hasData = series.some(({ values }) => values.filter(isKnown).length >= 2);
   const description = `${title}: ${series.map((item) => `${item.label} ${latest(item)}`).join(", ")}`;
   return h("figure.chart", { "data-key": `chart ${title}` },
     h("figcaption", null, h("span.title", null, title),
       h("span.legend", null, series.map((item, index) => h("span", null, swatch(index), item.label, " ", h("strong", null, latest(item)))))),
-    hasData ? h("time-chart", { role: "img", "aria-label": description, props: { times, series, format, steps, max } }) : h("p.placeholder", null, empty));
+    hasData(series)
+      ? h("time-chart", { role: "img", "aria-label": description, props: { times, series, format, steps, max } })
+      : h("p.placeholder", null, "Not enough history yet."));
 }
 
 /** Tick distances for an axis in seconds. */

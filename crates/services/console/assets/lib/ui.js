@@ -62,6 +62,7 @@ export function emptyState({ icon: iconName = "Inbox", title, text, action }) {
 
 /** Renders the placeholder for data that has not loaded. The layout shows the reason if loading failed. */
 export function loading(page) {
+  if (page.isDenied) return emptyState({ icon: "Lock", title: "You are not allowed to view this" });
   if (page.errorMessage) return emptyState({ icon: "CircleAlert", title: "No data available" });
   return h("div.loading", null, h("span.spinner", { "aria-hidden": "true" }), "Loading …");
 }

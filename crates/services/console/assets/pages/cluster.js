@@ -4,6 +4,7 @@ import { get, path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, duration, plural, size } from "../lib/format.js";
+import { mayChangeBrokerConfigs, mayChangeCluster } from "../lib/permissions.js";
 import { badge, bar, button, callout, card, grid, loading, pageHeader, select, simpleTable, stats, tabs } from "../lib/ui.js";
 import { configTable, description, unavailable } from "./configs.js";
 import { openPlanDialog, reassignmentsTab } from "./reassignments.js";
@@ -26,7 +27,7 @@ export function cluster(page) {
       title: "Cluster",
       badges: state.cluster && healthBadge(state.cluster.problems),
       subtitle: state.cluster && `Cluster ID ${state.cluster.id}`,
-      actions: state.cluster && !page.session.read_only && actions(state.cluster),
+      actions: state.cluster && mayChangeCluster(page, "ALTER") && actions(state.cluster),
     }),
     tabs("Cluster views", TABS.map(([key, label]) => ({ label, href: key ? path("cluster", key) : "/cluster", current: key === current[0] }))),
     state.cluster ? content() : loading(page),
@@ -58,6 +59,7 @@ function brokersTab(page, state) {
     const { problems, quorum, features, brokers } = state.cluster;
     return [
       keyFigures(state.cluster),
+      problems.error_message && callout("info", `The health check did not run: ${problems.error_message}.`),
       problems.count > 0 && problemsCard(problems),
       card({ title: "Brokers", flush: true }, brokerTable(page, brokers)),
       grid(
@@ -102,7 +104,7 @@ function disk(dir) {
 
 function brokerTable(page, brokers) {
   const actions = ({ id }) => [
-    !page.session.read_only && brokers.length > 1
+    brokers.length > 1 && mayChangeCluster(page, "ALTER")
       && button("Drain", { icon: "LogOut", small: true, "aria-label": `Drain broker ${id}`, onclick: () => openPlanDialog(page, id) }),
     button(`Configs of broker ${id}`, { icon: "Settings", iconOnly: true, small: true, href: `/cluster/configs?broker=${id}` }),
   ];
@@ -157,6 +159,7 @@ function configsTab(page, state) {
   });
   const table = configTable(page, {
     scope: broker === "default" ? "every broker that does not override it" : `broker ${broker}`,
+    mayEdit: () => mayChangeBrokerConfigs(page),
     effect: (changes) => Object.keys(changes).some((name) => /^log\.(retention\.|cleanup\.policy)/.test(name))
       && callout("warn", "Every topic without its own setting follows this config. Records that it no longer retains are deleted permanently."),
     save: (changes) => post(url, changes),

@@ -115,8 +115,9 @@ function valueFields(config, values) {
 /**
  * Returns a function that renders a filterable table of configs with their editors. `scope` names what the configs
  * belong to. `effect(changes)` resolves to elements that explain a change, and `save(changes)` makes it.
+ * `mayEdit()` returns whether to offer changes.
  */
-export function configTable(page, { scope, effect, save }) {
+export function configTable(page, { scope, mayEdit, effect, save }) {
   const setQuery = (changes) => {
     page.setQuery({ ...Object.fromEntries(page.query), ...changes }, { replace: true });
     page.update();
@@ -152,7 +153,7 @@ export function configTable(page, { scope, effect, save }) {
       ],
     },
     { name: "Source", kind: "wide", render: (config) => badge(config.source, config.is_overridden ? "info" : null) },
-    !page.session.read_only && { name: "Actions", kind: "row-actions", render: actions },
+    mayEdit() && { name: "Actions", kind: "row-actions", render: actions },
   ].filter(Boolean);
   return (configs, tools) => {
     const [filter, show] = [page.query.get("filter") ?? "", page.query.get("show") ?? ""];

@@ -3,6 +3,7 @@
 import { get, path } from "../lib/api.js";
 import { h, table } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { nameCell, topicsCell } from "../lib/names.js";
 import { badge, button, card, emptyState, loading, pageHeader, searchBox, segmented, stats } from "../lib/ui.js";
 import { createConnector } from "./connector-config.js";
 
@@ -14,7 +15,6 @@ export const shortClassName = (name) => name?.split(".").at(-1);
 export const stateBadge = (state) => badge(capitalize(state), STATE_TONES[state]);
 export const tasksIn = (connector, state) => connector.tasks.filter((task) => task.state === state);
 export const hasFailure = (connector) => connector.state === "FAILED" || tasksIn(connector, "FAILED").length > 0;
-export const topicLinks = (topics) => topics.map((topic, index) => [index > 0 && ", ", h("a", { href: path("topics", topic) }, topic)]);
 
 /** Renders a connector's state. Connect reports a connector as running even if all of its tasks have failed. */
 export function connectorBadge(connector) {
@@ -24,11 +24,11 @@ export function connectorBadge(connector) {
 }
 
 const COLUMNS = [
-  { name: "Connector", sortBy: (row) => row.name, render: (row) => h("a.row", { href: path("connect", row.name) }, row.name) },
+  { name: "Connector", sortBy: (row) => row.name, render: (row) => nameCell(path("connect", row.name), row.name) },
   { name: "Status", width: "8rem", sortBy: (row) => (hasFailure(row) ? "" : row.state), render: connectorBadge },
   { name: "Type", kind: "wide", width: "6.5rem", sortBy: (row) => row.type, render: (row) => capitalize(row.type) },
   { name: "Class", kind: "wide", sortBy: (row) => shortClassName(row.class), render: (row) => h("span", { title: row.class }, shortClassName(row.class)) },
-  { name: "Topics", kind: "wide", render: (row) => topicLinks(row.topics) },
+  { name: "Topics", kind: "wide", render: (row) => topicsCell(row.topics, path("connect", row.name)) },
   { name: "Running tasks", kind: "number wide", width: "9rem", render: (row) => `${tasksIn(row, "RUNNING").length} of ${row.tasks.length}` },
 ];
 

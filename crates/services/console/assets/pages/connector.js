@@ -4,8 +4,9 @@ import { get, path, post, remove } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, plural } from "../lib/format.js";
+import { wrappedName } from "../lib/names.js";
 import { badge, button, callout, card, details, emptyState, grid, loading, pageHeader, simpleTable } from "../lib/ui.js";
-import { capitalize, connectorBadge, hasFailure, stateBadge, tasksIn, topicLinks } from "./connect.js";
+import { capitalize, connectorBadge, hasFailure, stateBadge, tasksIn } from "./connect.js";
 import { editConnector } from "./connector-config.js";
 
 const POLL_MS = 3000;
@@ -85,11 +86,12 @@ function tasksCard(page, data) {
 }
 
 function detailsCard(data) {
+  const topicLink = (topic) => h("li", null, h("a", { href: path("topics", topic) }, wrappedName(topic)));
   return card({ title: "Details" }, details([
     ["Type", capitalize(data.type)],
     ["Class", data.class],
     ["Worker", data.worker ?? UNKNOWN],
-    ["Topics", data.topics.length ? topicLinks(data.topics) : "None yet"],
+    ["Topics", data.topics.length ? h("ul", null, data.topics.map(topicLink)) : "None yet"],
     data.group && ["Consumer group", h("a", { href: path("groups", data.group) }, data.group)],
   ]));
 }

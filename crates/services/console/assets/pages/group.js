@@ -1,11 +1,13 @@
 // Consumer group page: lag, members, rebalance history and offset reset.
 
 import { get, path } from "../lib/api.js";
-import { COUNT_STEPS, DURATION_STEPS, chart } from "../lib/chart.js";
+import { COUNT_STEPS, DURATION_STEPS, chart, hasData } from "../lib/chart.js";
 import { openDialog } from "../lib/dialog.js";
 import { h, table } from "../lib/dom.js";
 import { count, duration, formatLag, plural, time } from "../lib/format.js";
 import { FAR_BEHIND_SECONDS, lagBadge, stateBadge } from "../lib/lag.js";
+import { clippedName, nameCell, wrappedName } from "../lib/names.js";
+import { mayChangeGroup } from "../lib/permissions.js";
 import { badge, button, callout, card, emptyState, grid, loading, pageHeader, segmented, simpleTable, stats } from "../lib/ui.js";
 import { commitOffsets, openDeleteDialog, openResetDialog } from "./group-actions.js";
 
@@ -54,14 +56,16 @@ export function group(page) {
       return "The previous offsets were restored.";
     },
   });
+  const reset = () => openResetDialog(page, name, (moves) => (state.lastReset = moves));
   const actions = (data) => {
+    const confirmDeletion = () => openDeleteDialog(page, data);
     const whenEmpty = data.members.length > 0 ? { disabled: true, title: "Stop the group's consumers first" } : {};
     return [
       data.lag.trend && segmented("Time range", Object.keys(PERIODS).map((value) => [value, value]), period(), selectPeriod),
-      !page.session.read_only && [
-        button("Reset offsets", { icon: "RotateCcw", onclick: () => openResetDialog(page, name, (moves) => (state.lastReset = moves)), ...whenEmpty }),
-        button("Delete", { kind: "danger", icon: "Trash2", onclick: () => openDeleteDialog(page, data), ...whenEmpty }),
-      ],
+      mayChangeGroup(page, name, "READ")
+        && button("Reset offsets", { icon: "RotateCcw", onclick: reset, ...whenEmpty }),
+      mayChangeGroup(page, name, "DELETE")
+        && button("Delete", { kind: "danger", icon: "Trash2", onclick: confirmDeletion, ...whenEmpty }),
     ];
   };
   const view = () => {
@@ -90,12 +94,11 @@ export function group(page) {
 const clientOf = (data, id) => data.members.find((member) => member.id === id)?.client ?? id;
 
 function partitionTable(page, currentGroup) {
-  const topic = (item) => [
-    h("a.row", { href: path("topics", item.topic) }, item.topic),
+  const topic = (item) => nameCell(path("topics", item.topic), item.topic,
     item.state !== "committed" && badge(STATE_LABELS[item.state] ?? item.state, "warn", STATE_DESCRIPTIONS[item.state]),
-    item.lost > 0 && badge(`${count(item.lost)} lost`, "bad", "Records deleted before the group consumed them"),
-  ];
-  const consumer = ({ member }) => (member ? h("span", { title: member }, clientOf(currentGroup(), member)) : h("span.muted", null, "Unassigned"));
+    item.lost > 0 && badge(`${count(item.lost)} lost`, "bad", "Records deleted before the group consumed them"));
+  const consumer = ({ member }) =>
+    (member ? clippedName(clientOf(currentGroup(), member), member) : h("span.muted", null, "Unassigned"));
   return table(page, {
     label: "Partitions",
     id: (item) => `${item.topic} ${item.partition}`,
@@ -109,7 +112,7 @@ function partitionTable(page, currentGroup) {
       { name: "Time lag", kind: "number wide", width: "8rem", sortBy: (item) => item.seconds, render: (item) => duration(item.seconds) },
       { name: "Committed", kind: "number wide", width: "9rem", sortBy: (item) => item.committed, render: (item) => count(item.committed) },
       { name: "End offset", kind: "number wide", width: "9rem", sortBy: (item) => item.log_end, render: (item) => count(item.log_end) },
-      { name: "Consumer", kind: "wide", sortBy: (item) => item.member, render: consumer },
+      { name: "Consumer", kind: "wide", width: "18%", sortBy: (item) => item.member, render: consumer },
     ],
   });
 }
@@ -150,14 +153,21 @@ function lagCharts(history) {
   const timesOf = (topic) => topic.records.map((_, index) => topic.from_ms + index * topic.step_ms);
   const times = [...new Set(topics.flatMap(timesOf))].sort((a, b) => a - b);
   const series = (field) => topics.map((topic) => ({ label: topic.topic, values: times.map((at) => topic[field][(at - topic.from_ms) / topic.step_ms] ?? null) }));
-  const empty = "Not enough history yet. Lag is sampled once a minute, and once an hour for ranges above a day.";
+  if (!hasData(series("records"))) {
+    return h("p.muted", null,
+      "The charts need more history. Lag is sampled once a minute, and once an hour for ranges above a day.");
+  }
   return grid(
-    chart({ title: "Lag in records", times, series: series("records"), format: count, steps: COUNT_STEPS, empty }),
-    chart({ title: "Time lag", times, series: series("seconds"), format: duration, steps: DURATION_STEPS, empty }));
+    chart({ title: "Lag in records", times, series: series("records"), format: count, steps: COUNT_STEPS }),
+    chart({ title: "Time lag", times, series: series("seconds"), format: duration, steps: DURATION_STEPS }));
 }
 
 function members(data) {
-  const assignment = ({ partitions }) => Object.entries(partitions ?? {}).map(([topic, numbers]) => `${topic} ${ranges(numbers)}`).join(", ");
+  const assignment = ({ partitions }) => {
+    const topics = Object.entries(partitions ?? {});
+    if (!topics.length) return h("span.muted", null, "None");
+    return topics.map(([topic, numbers]) => h("p", null, wrappedName(topic), ` ${ranges(numbers)}`));
+  };
   const client = (member) => [h("span", { title: member.id }, member.client), member.instance && badge(member.instance, null, "Static member (group.instance.id)")];
   return simpleTable({
     label: "Members",
@@ -167,7 +177,7 @@ function members(data) {
     columns: [
       { name: "Client ID", render: client },
       { name: "Host", kind: "wide", render: (member) => member.host },
-      { name: "Assigned partitions", render: (member) => assignment(member) || h("span.muted", null, "None") },
+      { name: "Assigned partitions", render: assignment },
     ],
   });
 }

@@ -5,6 +5,7 @@ import { spark } from "../lib/chart.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, duration, formatLag } from "../lib/format.js";
 import { lagBadge, stateBadge } from "../lib/lag.js";
+import { wrappedName } from "../lib/names.js";
 import { badge, button, emptyState, pageHeader, stats } from "../lib/ui.js";
 import { pagedList } from "./paged-list.js";
 
@@ -52,7 +53,7 @@ function summary(totals) {
 }
 
 function groupName({ id, is_internal }) {
-  return [h("a.row", { href: path("groups", id), title: id }, id), is_internal && badge("internal")];
+  return [h("a.row", { href: path("groups", id) }, wrappedName(id)), is_internal && badge("internal")];
 }
 
 function trend({ lag }) {

@@ -4,6 +4,7 @@ import { buildUrl, get, path } from "../lib/api.js";
 import { h, svg } from "../lib/dom.js";
 import { count, duration, formatLag, plural } from "../lib/format.js";
 import { lagBadge, stateBadge } from "../lib/lag.js";
+import { clippedName } from "../lib/names.js";
 import { badge, button, callout, checkbox, emptyState, icon, loading, pageHeader, searchBox, segmented } from "../lib/ui.js";
 import { NODE, buildGraph, layOut, selectNodes } from "./lineage-graph.js";
 import { healthBadge } from "./topics.js";
@@ -184,7 +185,7 @@ function nodeBox(node, { x, y }, shown, isFocused, setFocus) {
   return h("li", { class: `lineage-node ${node.kind}${isFocused ? " current" : ""}`, style, "data-key": node.key },
     h("div.name", null,
       icon(kind.icon),
-      h("a.row", { href: kind.href(node.name), title: `${kind.label} ${node.name}` }, node.name),
+      h("a.row", { href: kind.href(node.name) }, clippedName(node.name)),
       button(`Focus on ${node.name}`, {
         kind: "ghost", icon: "Crosshair", iconOnly: true, small: true, "aria-pressed": String(isFocused),
         onclick: () => setFocus(isFocused ? null : node.key),

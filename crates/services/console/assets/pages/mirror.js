@@ -3,6 +3,7 @@
 import { buildUrl, path } from "../lib/api.js";
 import { h, table } from "../lib/dom.js";
 import { count, duration, plural, time } from "../lib/format.js";
+import { nameCell } from "../lib/names.js";
 import { badge, button, card, details, grid, icon, pageHeader, stats } from "../lib/ui.js";
 import { matchesFilter, urlSearchBox } from "./access-shared.js";
 import { command, coordinatorWarning, isFinished, mirrorBadges, poll, stateBadge, timeLag } from "./mirrors.js";
@@ -141,7 +142,7 @@ function lagCard(page) {
     descending: true,
     empty: () => h("p.empty", null, page.query.get("filter") ? "No topic matches the filter." : "The mirror has no topics."),
     columns: [
-      { name: "Topic", width: "40%", sortBy: (row) => row.name, render: (row) => h("a.row", { href: url(row.name), title: row.name }, row.name) },
+      { name: "Topic", width: "40%", sortBy: (row) => row.name, render: (row) => nameCell(url(row.name), row.name) },
       { name: "State", kind: "wide", width: "24%", render: topicStates },
       { name: "Partitions", kind: "number wide", sortBy: (row) => row.partitions.length, render: (row) => count(row.partitions.length) },
       ...LAG_COLUMNS,

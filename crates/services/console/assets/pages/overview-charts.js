@@ -1,6 +1,6 @@
 // The overview's charts. Thalweg brokers supply their history. For other brokers, the page takes its own samples.
 
-import { COUNT_STEPS, chart } from "../lib/chart.js";
+import { COUNT_STEPS, chart, hasData } from "../lib/chart.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, size } from "../lib/format.js";
 
@@ -46,17 +46,19 @@ export function pageSampler() {
 const CHARTS = [
   { title: "Throughput", series: [["In", "bytes_in"], ["Out", "bytes_out"]], format: byteRate },
   { title: "Records", series: [["In", "records_in"], ["Out (estimate)", "records_out"]], format: recordRate },
-  { title: "Latency (p99)", series: [["Produce", "produce_p99_ms"], ["Fetch", "fetch_p99_ms"]], format: latency, empty: "Too few requests in this period." },
+  { title: "Latency (p99)", series: [["Produce", "produce_p99_ms"], ["Fetch", "fetch_p99_ms"]], format: latency },
   { title: "Consumer lag", series: [["Records (sampled each minute)", "lag"]], format: shortCount, steps: COUNT_STEPS },
   { title: "Disk usage", series: [["Fullest disk", "disk_used"]], format: percent, max: 1, steps: [0.25] },
   { title: "Brokers", series: [["Online", "brokers"]], format: shortCount, steps: COUNT_STEPS },
 ];
 
-/** Renders the charts for which the history has a series. */
+/** Renders the charts that have something to draw. */
 export function charts(history) {
-  const render = (options) => {
-    const series = options.series.filter(([, field]) => history[field]).map(([label, field]) => ({ label, values: history[field] }));
-    return series.length > 0 && chart({ ...options, times: history.times, series });
-  };
-  return h("div", { class: history.bytes_in ? "overview-charts" : "grid", "data-key": "charts" }, CHARTS.map(render));
+  const seriesOf = (options) => options.series
+    .filter(([, field]) => history[field])
+    .map(([label, field]) => ({ label, values: history[field] }));
+
+  const all = CHARTS.map((options) => ({ ...options, times: history.times, series: seriesOf(options) }));
+  const drawable = all.filter(({ series }) => hasData(series));
+  return h("div.overview-charts", { "data-key": "charts" }, drawable.map(chart));
 }

@@ -4,6 +4,7 @@ import { get, path } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, duration, formatLag, plural, size } from "../lib/format.js";
 import { lagBadge, stateBadge } from "../lib/lag.js";
+import { wrappedName } from "../lib/names.js";
 import { badge, bar, button, callout, card, emptyState, grid, icon, loading, pageHeader, searchBox, segmented, simpleTable, stats } from "../lib/ui.js";
 import { byteRate, charts, highestDiskUsage, onlineCount, pageSampler, percent, recordRate } from "./overview-charts.js";
 
@@ -102,13 +103,15 @@ function keyFigures({ brokers, sizes, groups }, history) {
   return stats([
     { label: "Brokers online", value: `${online} of ${brokers.length}`, tone: online < brokers.length ? "bad" : null, href: "/cluster",
       hint: online < brokers.length ? `${brokers.length - online} offline` : "None offline" },
-    { label: "Topics (with internal)", value: count(sizes.topics), hint: sizes.partitions >= 0 && plural(sizes.partitions, "partition"), href: "/topics" },
+    { label: "Topics (with internal)", value: count(sizes.topics), href: "/topics",
+      hint: plural(sizes.partitions, "partition") },
     history.bytes_in
       ? { label: "Produced", value: byteRate(latest("bytes_in")), hint: `Records: ${recordRate(latest("records_in"))}` }
       : { label: "Records produced", value: recordRate(latest("records_in")), hint: "From end offsets" },
     history.bytes_out && { label: "Consumed", value: byteRate(latest("bytes_out")), hint: `Records: about ${recordRate(latest("records_out"))}` },
     { label: "Total lag", value: formatLag(groups.lag), hint: groups.count >= 0 && plural(groups.count, "consumer group"), href: "/groups" },
-    { label: "Fullest disk", value: percent(diskUsed), tone: diskUsed > 0.9 ? "bad" : null, hint: diskUsed !== null && `${size(logBytes)} of logs in total`, href: "/cluster" },
+    diskUsed !== null && { label: "Fullest disk", value: percent(diskUsed), tone: diskUsed > 0.9 ? "bad" : null,
+      hint: `${size(logBytes)} of logs in total`, href: "/cluster" },
   ]);
 }
 
@@ -120,14 +123,40 @@ function problem({ severity, subject, text, next, page }) {
       h("span.muted", null, `${next[0].toUpperCase()}${next.slice(1)}.`)));
 }
 
-function problems({ notes, sizes, groups }, isExpanded, onToggle) {
-  const unchecked = [
-    sizes.error_message && `Cluster health is unavailable: ${sizes.error_message}.`,
-    groups.error_message && `Consumer groups are unavailable: ${groups.error_message}.`,
-    groups.without_time_lag > 0 && `The time lag of ${plural(groups.without_time_lag, "group")} with lag is unknown.`,
-  ].filter(Boolean).join(" ");
-  if (!notes.length && unchecked) return callout("info", h("strong", null, "No problems found"), ` in what could be checked. ${unchecked}`);
-  if (!notes.length) return callout("good", h("strong", null, "No problems found."), " All partitions are online and in sync, and no consumer group is far behind.");
+/** Explains what could not be checked. Returns an empty string if every check has run. */
+function uncheckedNote({ health_failure: failure, groups }) {
+  const sentences = [];
+  if (failure?.is_denied) {
+    sentences.push("Checking controllers, disks and other users' topics needs the Describe permission on the cluster.");
+  } else if (failure) {
+    sentences.push(`The health check failed: ${failure.error_message}.`);
+  }
+
+  if (groups.error_message) sentences.push(`Consumer groups are unavailable: ${groups.error_message}.`);
+  if (groups.without_time_lag > 0) {
+    sentences.push(`The time lag of ${plural(groups.without_time_lag, "group")} with lag is unknown.`);
+  }
+  return sentences.join(" ");
+}
+
+/** Renders the status if no check has reported a problem. It claims good health only if all of them have run. */
+function statusWithoutProblems(brokers, unchecked) {
+  // A broker can stop responding between the health check and the request for its status.
+  const offline = brokers.length - onlineCount(brokers);
+  if (offline > 0) {
+    return callout("warn", h("strong", null, `${plural(offline, "broker")} did not respond.`), ` ${unchecked}`);
+  }
+
+  if (unchecked) return callout("info", h("strong", null, "Only some checks could run."), ` ${unchecked}`);
+  return callout("good", h("strong", null, "No problems found."),
+    " All partitions are online and in sync, and no consumer group is far behind.");
+}
+
+function problems(data, isExpanded, onToggle) {
+  const { notes, groups, brokers } = data;
+  const unchecked = uncheckedNote(data);
+  if (!notes.length) return statusWithoutProblems(brokers, unchecked);
+
   const total = notes.length + (groups.omitted_notices ?? 0);
   const toggle = button(isExpanded ? "Show fewer" : `Show all ${count(total)}`, { small: true, "aria-expanded": String(isExpanded), onclick: onToggle });
   return card({ title: "Needs attention", actions: total > COLLAPSED_PROBLEMS && toggle, flush: true },
@@ -139,6 +168,7 @@ function problems({ notes, sizes, groups }, isExpanded, onToggle) {
 
 /** Explains what the charts lack, if anything. */
 function historyNote({ history, brokers, end_offsets: offsets }) {
+  if (history?.times.length < 2) return h("p.muted", null, "Charts appear when the brokers have more history.");
   if (history) {
     const missing = brokers.filter((broker) => !broker.has_history).map((broker) => broker.id);
     return missing.length > 0 && callout("info", `The charts leave out the traffic, lag and disks of brokers that report no history: ${missing.join(", ")}.`);
@@ -146,7 +176,8 @@ function historyNote({ history, brokers, end_offsets: offsets }) {
   const reason = brokers.some((broker) => broker.version)
     ? "The brokers' history, with bytes per second and latency, requires the Describe permission on the cluster."
     : "Apache Kafka reports neither history, bytes per second, latency nor whether a group is stalled.";
-  return callout("info", `${reason} These charts are sampled while this page is open.`, offsets.error_message && ` End offsets are unavailable: ${offsets.error_message}.`);
+  return h("p.muted", null, `${reason} Charts appear as this page takes its own samples.`,
+    offsets.error_message && ` End offsets are unavailable: ${offsets.error_message}.`);
 }
 
 function groupTable({ top = [] }) {
@@ -157,7 +188,7 @@ function groupTable({ top = [] }) {
       id: (group) => group.id,
       empty: emptyState({ icon: "Users", title: "No consumer groups", text: "A group appears here when it has committed offsets." }),
       columns: [
-        { name: "Group", render: (group) => h("a.row", { href: path("groups", group.id) }, group.id) },
+        { name: "Group", render: (group) => h("a.row", { href: path("groups", group.id) }, wrappedName(group.id)) },
         { name: "Status", kind: "wide", render: (group) => lagBadge(group.lag) ?? stateBadge(group.state) },
         { name: "Lag", kind: "number", render: (group) => formatLag(group.lag) },
         { name: "Time lag", kind: "number", render: (group) => duration(group.lag.seconds) },
@@ -168,6 +199,7 @@ function groupTable({ top = [] }) {
 function brokerTable(brokers) {
   const version = (broker) => broker.version ?? (broker.is_online ? h("span.muted", { title: "Only Thalweg brokers report a version" }, "Kafka") : UNKNOWN);
   const disk = ({ disk_used: used }) => [used !== null && bar(used, 1, "Disk usage"), percent(used)];
+  const hasSizes = brokers.some((broker) => broker.bytes !== null);
   return card({ title: "Brokers", actions: button("Cluster", { href: "/cluster", small: true }), flush: true },
     h("div.overview-brokers", null, simpleTable({
       label: "Brokers",
@@ -177,8 +209,8 @@ function brokerTable(brokers) {
         { name: "Broker", render: (broker) => [h("strong", null, String(broker.id)), " ", h("span.muted", { title: broker.rack && `Rack ${broker.rack}` }, broker.address)] },
         { name: "Status", render: (broker) => (broker.is_online ? badge("Online", "good") : badge("Offline", "bad")) },
         { name: "Version", render: version },
-        { name: "Logs", kind: "number wide", render: (broker) => size(broker.bytes) },
-        { name: "Disk", kind: "number wide", render: disk },
-      ],
+        hasSizes && { name: "Logs", kind: "number wide", render: (broker) => size(broker.bytes) },
+        hasSizes && { name: "Disk", kind: "number wide", render: disk },
+      ].filter(Boolean),
     })));
 }

@@ -4,6 +4,8 @@ import { get, path, post, remove } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { count, plural, size } from "../lib/format.js";
+import { wrappedName } from "../lib/names.js";
+import { mayChangeBrokerConfigs, mayChangeCluster } from "../lib/permissions.js";
 import { badge, bar, button, callout, card, checkbox, details, emptyState, field, grid, icon, loading, select, simpleTable } from "../lib/ui.js";
 import { unavailable, withUnit } from "./configs.js";
 
@@ -12,6 +14,8 @@ const PROGRESS_INTERVAL_MS = 1500;
 const PLAN_STATES = { running: ["Running", "info"], completed: ["Completed", "good"], stopped: ["Stopped", "warn"], failed: ["Failed", "bad"] };
 
 const partitionName = (move) => `${move.topic}-${move.partition}`;
+const partitionLink = (move) =>
+  h("a.row", { href: path("topics", move.topic, "partitions") }, wrappedName(partitionName(move)));
 const throttleField = () => field("Throttle (MB/s)",
   h("input", { name: "throttle", type: "number", min: 0.001, step: "any", required: true, value: 50 }),
   "The limit for copying into and out of each broker. Keep it above the rate at which producers write.");
@@ -80,7 +84,7 @@ function moveTable(page, { moves, execution }) {
   });
   const action = (move) => {
     if (execution?.state === "running" && execution.progress.moving.includes(partitionName(move))) return badge("your plan");
-    return !page.session.read_only
+    return mayChangeCluster(page, "ALTER")
       && button(`Cancel ${partitionName(move)}`, { kind: "danger", icon: "X", iconOnly: true, small: true, onclick: () => cancel(move) });
   };
   return [
@@ -89,7 +93,7 @@ function moveTable(page, { moves, execution }) {
       id: partitionName,
       rows: moves.slice(0, MAX_LISTED_MOVES),
       columns: [
-        { name: "Partition", render: (move) => h("a.row", { href: path("topics", move.topic, "partitions") }, partitionName(move)) },
+        { name: "Partition", render: partitionLink },
         { name: "Replicas", kind: "wide", render: (move) => replicaChange(without(move, move.adding), without(move, move.removing)) },
         { name: "Copied", render: (move) => copyProgress(move, `Progress of ${partitionName(move)}`) },
         { name: "Actions", kind: "row-actions", render: action },
@@ -136,7 +140,7 @@ function balancerCard(page, balancer, brokers) {
   const offline = brokers.find((broker) => !broker.is_online);
   const actions = [
     isEnabled ? badge("Enabled", "good") : badge("Disabled"),
-    !page.session.read_only && button(verb, { icon: isEnabled ? "Pause" : "Play", small: true, onclick: toggle }),
+    mayChangeBrokerConfigs(page) && button(verb, { icon: isEnabled ? "Pause" : "Play", small: true, onclick: toggle }),
     button("Balancer configs", { icon: "Settings", iconOnly: true, small: true, href: "/cluster/configs?filter=thalweg.balancer" }),
   ];
   return card({ title, actions },
@@ -200,7 +204,7 @@ function planReview({ moves, brokers }) {
       label: "Planned reassignments",
       rows: moves.slice(0, MAX_LISTED_MOVES),
       columns: [
-        { name: "Partition", render: partitionName },
+        { name: "Partition", render: (move) => wrappedName(partitionName(move)) },
         { name: "Replicas", render: (move) => replicaChange(move.from, move.to) },
         { name: "To copy", kind: "number", render: (move) => size(move.bytes) },
         { name: "Reason", kind: "wide", render: (move) => move.reason },

@@ -61,6 +61,13 @@ function schemaLine({ subject, version, id, type }) {
   return h("p.schema-line", null, icon("FileJson"), subject && subjectLink(subject, version), h("span.muted", null, `${SCHEMA_TYPES[type]} · ID ${id}`));
 }
 
+/** Renders the whole of a Kafka Connect envelope, collapsed. `title` is "Key" or "Value". */
+function envelope(title, field) {
+  return h("details.reference", null,
+    h("summary", null, `${title} with its Connect schema`),
+    h("pre", { tabindex: 0 }, content(field, "")));
+}
+
 function headerList(headers) {
   const text = (value) => (value ? value.text || h("em", null, "empty") : h("em", null, "null"));
   return h("section.part", null, h("div.part-header", null, h("h3", null, "Headers ", badge(count(headers.length)))),
@@ -75,7 +82,7 @@ function deadLetterInfo({ framework, topic, partition, offset, reason }) {
 }
 
 /** Creates the panel for the records of the topic `name`. `onProduced` is called after the user has written a record. */
-export function recordPanel(page, name, { canWrite, onClose, onProduced }) {
+export function recordPanel(page, name, { canWrite, canRedrive, onClose, onProduced }) {
   const state = { request: null, record: null, errorMessage: null, formats: {} };
   const set = (changes) => {
     Object.assign(state, changes);
@@ -91,24 +98,30 @@ export function recordPanel(page, name, { canWrite, onClose, onProduced }) {
     if (!payload) return h("section.part", null, h("div.part-header", null, h("h3", null, title, " ", badge(nullLabel))));
     const format = state.formats[title] ?? "";
     const setFormat = (event) => set({ formats: { ...state.formats, [title]: event.target.value } });
+    // Kafka Connect's envelope starts with a long schema, so its payload comes first.
+    const isUnwrapped = Boolean(payload.payload) && !format;
+    const shown = isUnwrapped ? payload.payload : payload;
     return h("section.part", null,
       h("div.part-header", null, h("h3", null, title, " ", badge(`${payload.format} · ${size(storedSize(payload))}`)),
         payload.base64 !== undefined && select(FORMATS, { "aria-label": `${title} format`, value: format, onchange: setFormat }),
-        copyButton(page, `Copy ${title.toLowerCase()}`, payload.text)),
+        copyButton(page, `Copy ${title.toLowerCase()}`, shown.text)),
       payload.schema && schemaLine(payload.schema),
-      h("pre", { tabindex: 0, role: "group", "aria-label": title }, content(payload, format)),
-      payload.is_truncated && h("p.muted", null, "Truncated. Download the record to see all of it."));
+      h("pre", { tabindex: 0, role: "group", "aria-label": title }, content(shown, format)),
+      isUnwrapped && envelope(title, payload),
+      shown.is_truncated && h("p.muted", null, "Truncated. Download the record to see all of it."));
   };
   const actions = (record) => {
     const edit = (isTombstone) => () => openProduceDialog(page, name, { like: record, isTombstone, onProduced });
     const redrive = () => openRedriveDialog(page, name, [{ partition: record.partition, offset: record.offset }]);
+    const canEdit = !record.has_hidden && canWrite();
     return h("div.actions", null,
-      record.dead_letter && button("Redrive", { icon: "Undo2", small: true, onclick: redrive }),
-      !record.has_hidden && button("Edit and produce", { icon: "Pencil", small: true, onclick: edit(false) }),
-      !record.has_hidden && record.key && record.value && button("Delete key", { kind: "danger", icon: "Trash2", small: true, onclick: edit(true) }));
+      record.dead_letter && canRedrive() && button("Redrive", { icon: "Undo2", small: true, onclick: redrive }),
+      canEdit && button("Edit and produce", { icon: "Pencil", small: true, onclick: edit(false) }),
+      canEdit && record.key && record.value
+        && button("Delete key", { kind: "danger", icon: "Trash2", small: true, onclick: edit(true) }));
   };
   const body = (record) => [
-    canWrite() && actions(record),
+    actions(record),
     record.kind && h("p", null, badge(record.kind, "info")),
     record.dead_letter && deadLetterInfo(record.dead_letter),
     part("Key", record.key, "no key"),

@@ -2,20 +2,28 @@
 
 import { get, path } from "../lib/api.js";
 import { h, table } from "../lib/dom.js";
-import { count, plural, UNKNOWN } from "../lib/format.js";
+import { count, plural } from "../lib/format.js";
+import { nameCell, topicsCell } from "../lib/names.js";
+import { mayChangeCluster, mayWriteTopics } from "../lib/permissions.js";
 import { badge, button, callout, checkbox, emptyState, loading, pageHeader, searchBox } from "../lib/ui.js";
 import { SCHEMA_TYPES, isWritable, openCompatibilityDialog, openRegisterDialog, registryNotice } from "./schema-dialogs.js";
 
-const topicLinks = ({ topics }) => topics.map(({ topic }, index) => [index > 0 && ", ", h("a", { href: path("topics", topic) }, topic)]);
+const subjectCell = (row) => nameCell(path("schemas", row.name), row.name, row.is_deleted && badge("deleted", "warn"));
 const level = (row) => h("span", { class: row.has_own_compatibility ? null : "muted" }, row.compatibility, !row.has_own_compatibility && " (global)");
 
 const COLUMNS = [
-  { name: "Subject", sortBy: (row) => row.name, render: (row) => [h("a.row", { href: path("schemas", row.name) }, row.name), row.is_deleted && badge("deleted", "warn")] },
+  { name: "Subject", sortBy: (row) => row.name, render: subjectCell },
   { name: "Type", width: "8.5rem", sortBy: (row) => row.type, render: (row) => badge(SCHEMA_TYPES[row.type], "info") },
   { name: "Versions", kind: "number wide", width: "7rem", sortBy: (row) => row.versions, render: (row) => count(row.versions) },
   { name: "Latest ID", kind: "number wide", width: "7rem", sortBy: (row) => row.id, render: (row) => String(row.id) },
-  { name: "Compatibility", kind: "wide", width: "17rem", sortBy: (row) => row.compatibility, render: level },
-  { name: "Topics", kind: "wide", sortBy: (row) => row.topics[0]?.topic, render: (row) => (row.topics.length ? topicLinks(row) : h("span.muted", null, UNKNOWN)) },
+  { name: "Compatibility", kind: "wide", width: "15rem", sortBy: (row) => row.compatibility, render: level },
+  {
+    name: "Topics",
+    kind: "wide",
+    width: "22%",
+    sortBy: (row) => row.topics[0]?.topic,
+    render: (row) => topicsCell(row.topics.map(({ topic }) => topic), path("schemas", row.name)),
+  },
 ];
 
 export function schemas(page) {
@@ -39,9 +47,11 @@ export function schemas(page) {
     ? emptyState({ icon: "Search", title: "No subject matches the filter" })
     : emptyState({ icon: "FileJson", title: "No schemas yet", text: "Schemas appear here when you or a producer register them." }));
   const list = table(page, { label: "Subjects", id: (row) => row.name, columns: COLUMNS, empty });
+  const mayRegister = () => mayWriteTopics(page) || mayChangeCluster(page, "ALTER");
+  const register = () => openRegisterDialog(page, null);
   const actions = (data) => isWritable(page, data) && [
     data.can_configure && button("Global compatibility", { icon: "Settings", onclick: () => openCompatibilityDialog(page, data) }),
-    button("Register schema", { kind: "primary", icon: "Plus", onclick: () => openRegisterDialog(page, null) }),
+    mayRegister() && button("Register schema", { kind: "primary", icon: "Plus", onclick: register }),
   ];
   const view = () => {
     const { data, rows } = state;

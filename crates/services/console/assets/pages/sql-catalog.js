@@ -3,6 +3,8 @@
 import { get, lines } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { clippedName } from "../lib/names.js";
+import { mayWriteTopics } from "../lib/permissions.js";
 import { button, card, checkbox, emptyState, icon, loading, searchBox } from "../lib/ui.js";
 import { isNumericType, quoteName, sourceName } from "./sql-language.js";
 
@@ -104,7 +106,7 @@ export function catalogTree(page, catalog, { onInsert, onRun }) {
     return h("li", { "data-key": source.name },
       h("div.node", null,
         h("button.entry", { type: "button", title, "aria-expanded": String(isExpanded), onclick: () => toggle(source) },
-          icon(isExpanded ? "ChevronDown" : "ChevronRight"), icon(iconName), h("span", null, source.name)),
+          icon(isExpanded ? "ChevronDown" : "ChevronRight"), icon(iconName), clippedName(source.name, title)),
         action("Insert", "Plus", () => onInsert(sourceName(source))),
         action("Preview", "Play", () => onRun(previewStatement(source)))),
       isExpanded && columnList(catalog, source, onInsert));
@@ -176,5 +178,6 @@ export function examplesCard(page, catalog, { onRun, onAppend }) {
   const item = ({ title, text, isChange }) => h("li", null,
     h("button.statement", { type: "button", onclick: () => (isChange ? onAppend : onRun)(text) }, title, " ", h("code", null, text)));
   const subtitle = `For the ${example.source.kind} ${example.source.name}. Expand another entry of the catalog to see its examples.`;
-  return card({ title: "Examples", subtitle }, h("ul.examples", null, examples(example, data.has_server && !page.session.read_only).map(item)));
+  const canCreate = data.has_server && mayWriteTopics(page);
+  return card({ title: "Examples", subtitle }, h("ul.examples", null, examples(example, canCreate).map(item)));
 }

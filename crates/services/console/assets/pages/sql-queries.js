@@ -4,6 +4,8 @@ import { buildUrl, get, lines, path } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { count, duration, formatLag, plural } from "../lib/format.js";
+import { wrappedName } from "../lib/names.js";
+import { mayChangeCluster, mayWriteTopics } from "../lib/permissions.js";
 import { badge, button, callout, card, details, emptyState, grid, loading, pageHeader, simpleTable, stats } from "../lib/ui.js";
 
 const POLL_MS = 3000;
@@ -34,9 +36,12 @@ const ACTIONS = {
   },
 };
 
+/** Controlling a query takes ALTER on the cluster or being its author, who needed WRITE on its result topic. */
+const mayControlQueries = (page) => mayChangeCluster(page, "ALTER") || mayWriteTopics(page);
 const queryUrl = ({ id }) => buildUrl("/sql/queries", { query: id });
 const stateBadge = ({ state }) => badge(...(STATES[state] ?? [state]));
-const sourceLink = ({ name, topic }) => (topic ? h("a", { href: path("topics", topic), title: `Topic ${topic}` }, name) : name);
+const sourceLink = ({ name, topic }) =>
+  (topic ? h("a", { href: path("topics", topic), title: `Topic ${topic}` }, wrappedName(name)) : name);
 const sourceLinks = ({ sources }) => sources.map((source, index) => [index > 0 && ", ", sourceLink(source)]);
 /** A failed expression is not counted, because its row is kept. */
 const droppedCount = ({ skipped }) => Object.entries(skipped).reduce((sum, [reason, n]) => (reason === "failed_expression" ? sum : sum + n), 0);
@@ -82,7 +87,8 @@ function queryList(page, { data: { has_server: hasServer, queries }, lags }) {
       { name: "Lag", kind: "number", render: (query) => formatLag(lags.get(query.group)) },
       hasTimeLag && { name: "Time lag", kind: "number wide", render: (query) => duration(lags.get(query.group)?.seconds) },
       { name: "Dropped", kind: "number wide", render: dropped },
-      !page.session.read_only && { name: "Actions", kind: "row-actions wide", render: (query) => actionButtons(page, query, queries, true) },
+      mayControlQueries(page)
+        && { name: "Actions", kind: "row-actions wide", render: (query) => actionButtons(page, query, queries, true) },
     ].filter(Boolean),
     empty: card({}, emptyState({ icon: "Activity", title: "No running queries", text, action: button("Open the editor", { href: "/sql" }) })),
   })];
@@ -95,7 +101,7 @@ function queryDetails(page, query, lag, queries) {
       title: query.id,
       parent: { label: "Running queries", href: "/sql/queries" },
       badges: stateBadge(query),
-      actions: [lineage, !page.session.read_only && actionButtons(page, query, queries, false)],
+      actions: [lineage, mayControlQueries(page) && actionButtons(page, query, queries, false)],
     }),
     query.error && callout("bad", query.error),
     stats([

@@ -3,9 +3,12 @@
 import { buildUrl, lines, path } from "../lib/api.js";
 import { highlight } from "../lib/code.js";
 import { h } from "../lib/dom.js";
-import { count, duration, iso, plural, size, time } from "../lib/format.js";
-import { badge, button, callout, emptyState, loading, searchBox, select } from "../lib/ui.js";
+import { UNKNOWN, count, duration, iso, plural, size, time } from "../lib/format.js";
+import { clippedName } from "../lib/names.js";
+import { isReadDenied, mayChangeTopic, mayWriteTopics } from "../lib/permissions.js";
+import { badge, button, callout, card, emptyState, loading, searchBox, select } from "../lib/ui.js";
 import { openProduceDialog, openRedriveDialog } from "./produce.js";
+import { chosenColumns, columnHeading, openColumnsDialog } from "./record-columns.js";
 import { JSON_FORMATS, recordPanel } from "./record.js";
 
 const TIME_RANGES = [["", "Any time"], ["300", "Last 5 minutes"], ["3600", "Last hour"], ["86400", "Last day"], ["604800", "Last 7 days"], ["between", "Between …"]];
@@ -24,6 +27,11 @@ const LIVE_MAX = 500;
 const RESULTS_MAX = 5000;
 /** Longer lists are not highlighted, so that they stay fast. */
 const HIGHLIGHTED_ROWS = 200;
+const CHARACTER_REM = 0.55;
+const CELL_PADDING_REM = 2.5;
+const FIELD_REM_MAX = 20;
+/** The room for the partition, the offset, the size and the start of the value. */
+const OTHER_COLUMNS_REM = 34;
 
 /** Converts the page's URL parameters to the API's search parameters. */
 function searchParameters(query) {
@@ -68,7 +76,7 @@ function createSearch(page, name) {
     const controller = new AbortController();
     Object.assign(search, { results: [], progress: null, errorMessage: null, controller, isStopped: false });
     page.update();
-    const parameters = { ...searchParameters(page.query), follow: search.isLive };
+    const parameters = { ...searchParameters(page.query), follow: search.isLive, column: chosenColumns(page) };
     try {
       await lines(path("api", "topics", name, "records"), parameters, onLine, AbortSignal.any([controller.signal, page.signal]));
     } catch (error) {
@@ -149,6 +157,9 @@ function resultTable(page, results, selection, show) {
     if (!part?.text) return h("em", null, part ? "empty" : nullLabel);
     return h("span.data", null, isHighlighted && JSON_FORMATS.includes(part.format) ? highlight(part.text.slice(0, 200)) : part.text);
   };
+  const fields = chosenColumns(page);
+  const fieldCell = (text) =>
+    h("td", { title: text }, h(text === null ? "span.muted" : "span.data", null, text ?? UNKNOWN));
   const row = (record) => {
     const id = idOf(record);
     const toggle = () => {
@@ -166,6 +177,7 @@ function resultTable(page, results, selection, show) {
       h("td.number.wide", null, String(record.partition)),
       h("td.number.wide", null, count(record.offset)),
       h("td.key", null, cell(record.key, "no key")),
+      record.columns?.map(fieldCell),
       h("td", null, record.kind && [badge(record.kind, "info"), " "], cell(record.value, "tombstone")),
       h("td.number.wide.muted", null, size(record.bytes)));
   };
@@ -174,11 +186,32 @@ function resultTable(page, results, selection, show) {
   // Short keys leave more room for the values.
   const longestKey = Math.max(...results.map((record) => record.key?.text?.length ?? 0));
   const keyWidth = Math.min(page.query.get("open") ? 9 : 14, 2 + Math.max(8, longestKey) / 2);
-  const columns = [["Time", "", `${timeWidth}rem`], ["Partition", "number wide", "6rem"], ["Offset", "number wide", "8rem"],
-    ["Key", "key", `${keyWidth}rem`], ["Value", "", "auto"], ["Size", "number wide", "6rem"]];
-  return h("table.rows.records", null,
-    h("thead", null, h("tr", null, columns.map(([title, kind, width]) => h("th", { scope: "col", class: kind, style: { width } }, title)))),
+  const fieldWidths = fields.map((name, index) => fieldWidth(name, results.map((record) => record.columns[index])));
+
+  const heading = (title, kind, rem) =>
+    h("th", { scope: "col", class: kind, style: { width: rem ? `${rem}rem` : "auto" } }, title);
+  const table = h("table.rows.records", null,
+    h("thead", null, h("tr", null,
+      heading("Time", "", timeWidth),
+      heading("Partition", "number wide", 6),
+      heading("Offset", "number wide", 8),
+      heading("Key", "key", keyWidth),
+      fields.map((name, index) => heading(clippedName(columnHeading(name), name), "", fieldWidths[index])),
+      heading("Value", "", null),
+      heading("Size", "number wide", 6))),
     h("tbody", null, results.map(row)));
+  if (!fields.length) return table;
+
+  // The table scrolls sideways rather than squeezing out the value.
+  const minWidth = fieldWidths.reduce((sum, width) => sum + width, timeWidth + keyWidth + OTHER_COLUMNS_REM);
+  table.style.minWidth = `${minWidth}rem`;
+  return h("div.record-rows", { tabindex: 0, role: "region", "aria-label": "Records" }, table);
+}
+
+/** Returns the width in rem of the column for the field `name`, whose cells have `texts`. */
+function fieldWidth(name, texts) {
+  const longest = Math.max(columnHeading(name).length, ...texts.map((text) => text?.length ?? 0));
+  return Math.min(FIELD_REM_MAX, CELL_PADDING_REM + longest * CHARACTER_REM);
 }
 
 function deadLetterActions(page, name, results, selection) {
@@ -204,8 +237,10 @@ export function records(page, name, state) {
     page.update();
   };
   const onProduced = () => search.isLive || search.start();
-  const canWrite = () => !page.session.read_only && !state.mirror;
-  const panel = recordPanel(page, name, { canWrite, onClose: () => show(null), onProduced });
+  const canWrite = () => !state.mirror && mayChangeTopic(page, name, "WRITE");
+  // A dead letter is written to its source topic, and not to this one.
+  const canRedrive = () => !state.mirror && mayWriteTopics(page);
+  const panel = recordPanel(page, name, { canWrite, canRedrive, onClose: () => show(null), onProduced });
   const download = (as, label) => button(label, {
     icon: "Download", small: true, download: true, title: "Download all records that match the search",
     href: buildUrl(path("api", "topics", name, "download"), { ...searchParameters(page.query), limit: null, as }),
@@ -214,15 +249,34 @@ export function records(page, name, state) {
     setQuery(page, { limit: Math.min(RESULTS_MAX, limitOf(page) * 4) });
     search.start();
   };
+  const showColumns = (columns) => {
+    setQuery(page, { columns });
+    search.start();
+  };
+  const chooseColumns = () => openColumnsDialog(page, name, search.results, showColumns);
+  const isRedrivable = () => search.results.some((record) => record.is_dead_letter) && canRedrive();
+  const produce = () => openProduceDialog(page, name, { onProduced });
+  const produceButton = () => canWrite()
+    && button("Produce record", { icon: "Send", small: true, "data-key": "produce", onclick: produce });
   const toolbar = () => h("div.card-header", null,
     h("div.tools", null, h("p.muted", { role: "status" }, statusText(search)),
       search.controller && search.progress && !search.isLive && button("Stop", { icon: "Square", small: true, onclick: search.stop })),
-    h("div.actions", null, canWrite() && deadLetterActions(page, name, search.results, selection), download("jsonl", "JSON lines"), download("csv", "CSV"),
-      canWrite() && button("Produce record", { icon: "Send", small: true, "data-key": "produce", onclick: () => openProduceDialog(page, name, { onProduced }) })));
+    h("div.actions", null,
+      isRedrivable() && deadLetterActions(page, name, search.results, selection),
+      button("Columns", { icon: "Columns3", small: true, "data-key": "columns", onclick: chooseColumns }),
+      download("jsonl", "JSON lines"),
+      download("csv", "CSV"),
+      produceButton()));
   search.start();
   if (page.query.get("open")) panel.open(...page.query.get("open").split(":"));
   return () => {
     const { results, controller, errorMessage } = search;
+    if (errorMessage && isReadDenied(page, name)) {
+      const title = "You are not allowed to read this topic";
+      const text = "Ask an administrator for READ on the topic.";
+      return card({}, emptyState({ icon: "Lock", title, text, action: produceButton() }));
+    }
+
     const isOpen = Boolean(page.query.get("open"));
     const hasMore = !controller && !search.isStopped && results.length >= limitOf(page) && limitOf(page) < RESULTS_MAX;
     return [
@@ -230,7 +284,9 @@ export function records(page, name, state) {
       errorMessage && callout("bad", errorMessage),
       h("div", { class: isOpen ? "split open" : "split", "data-key": "results" },
         h("div.card.record-list", null, toolbar(), progressBar(search),
-          results.length ? resultTable(page, results, canWrite() ? selection : null, show) : emptyResults(page, search),
+          results.length
+            ? resultTable(page, results, isRedrivable() ? selection : null, show)
+            : emptyResults(page, search),
           hasMore && h("div.more", null, button("Show more", { icon: "ChevronDown", onclick: showMore }))),
         isOpen && panel.view()),
     ];

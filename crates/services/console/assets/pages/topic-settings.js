@@ -4,6 +4,7 @@ import { get, path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { count, plural, size } from "../lib/format.js";
+import { mayChangeTopic } from "../lib/permissions.js";
 import { badge, button, callout, card, field, loading, select, simpleTable } from "../lib/ui.js";
 import { byName, changeTable, changedValues, configTable, quantityField, readQuantity, withUnit } from "./configs.js";
 
@@ -128,7 +129,8 @@ function retentionCard(page, name, configs) {
     h("dt", null, label), h("dd", null, h("strong", null, text), badge(config.source, config.is_overridden ? "info" : null)));
   const [policy, time, bytes] = ["cleanup.policy", "retention.ms", "retention.bytes"].map((key) => configs[key]);
   const edit = button("Edit retention", { icon: "Pencil", small: true, onclick: () => openRetentionDialog(page, name, configs) });
-  return card({ title: "Retention", actions: !page.session.read_only && ![policy, time, bytes].some((config) => config.is_mirrored) && edit },
+  const isMirrored = [policy, time, bytes].some((config) => config.is_mirrored);
+  return card({ title: "Retention", actions: !isMirrored && mayChangeTopic(page, name, "ALTER_CONFIGS") && edit },
     h("dl.figures", null,
       figure("Cleanup policy", policy, policies(policy.value).join(", ") || "none"),
       figure("Retention time", time, formatConfig(time)),
@@ -138,6 +140,7 @@ function retentionCard(page, name, configs) {
 export function settingsTab(page, name, state) {
   const table = configTable(page, {
     scope: `topic ${name}`,
+    mayEdit: () => mayChangeTopic(page, name, "ALTER_CONFIGS"),
     effect: (changes) => changeEffect(name, byName(state.configs), changes),
     save: (changes) => saveConfigs(name, changes),
   });

@@ -4,6 +4,7 @@ import { get, path } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, size } from "../lib/format.js";
+import { mayChangeTopic } from "../lib/permissions.js";
 import { badge, button, callout, card, emptyState, field, loading, select, simpleTable, stats } from "../lib/ui.js";
 import { byName, changeTable, changedValues, quantityField, readQuantity } from "./configs.js";
 import { changeEffect, formatConfig, policies, saveConfigs } from "./topic-settings.js";
@@ -33,14 +34,14 @@ function disabledView(page, name, configs, tiers) {
   }
   const enable = button("Enable tiered storage", { kind: "primary", icon: "Cloud", onclick: () => openEnableDialog(page, name, configs) });
   const text = "With tiered storage, brokers upload closed segments to object storage and keep only recent records on their disks.";
-  return emptyState({ icon: "Cloud", title, text, action: !page.session.read_only && enable });
+  return emptyState({ icon: "Cloud", title, text, action: mayChangeTopic(page, name, "ALTER_CONFIGS") && enable });
 }
 
 function enabledView(page, name, configs, { partitions, remote }) {
   const sum = (key) => (partitions.some((item) => item[key] === null) ? null : partitions.reduce((total, item) => total + item[key], 0));
   const isPaused = configs["remote.log.copy.disable"]?.value === "true";
   const [time, bytes] = LOCAL_RETENTION.map((key) => formatConfig(configs[key]));
-  const actions = !page.session.read_only && [
+  const actions = mayChangeTopic(page, name, "ALTER_CONFIGS") && [
     isPaused ? button("Resume uploads", { icon: "Play", small: true, onclick: () => openEnableDialog(page, name, configs) })
       : button("Edit local retention", { icon: "Pencil", small: true, onclick: () => openEnableDialog(page, name, configs) }),
     button("Disable", { kind: "danger", icon: "X", small: true, onclick: () => openDisableDialog(page, name, configs) }),

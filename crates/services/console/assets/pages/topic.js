@@ -5,6 +5,8 @@ import { openDialog } from "../lib/dialog.js";
 import { h, table } from "../lib/dom.js";
 import { UNKNOWN, count, duration, formatLag, plural, size } from "../lib/format.js";
 import { stateBadge } from "../lib/lag.js";
+import { nameCell } from "../lib/names.js";
+import { mayChangeCluster, mayChangeTopic } from "../lib/permissions.js";
 import { badge, button, callout, details, emptyState, field, loading, pageHeader, tabs } from "../lib/ui.js";
 import { byName } from "./configs.js";
 import { openMoveDialog } from "./reassignments.js";
@@ -31,16 +33,19 @@ export function topic(page) {
     state.mirror = state.configs?.find((config) => config.name === "thalweg.mirror.name")?.value ?? null;
   });
   const content = current[2](page, name, state);
+  const confirmDeletion = () => openDeletionDialog(page, state.topic, state.mirror);
   const actions = () => [
-    !state.mirror && button("Add partitions", { icon: "Plus", onclick: () => openPartitionsDialog(page, state.topic) }),
-    button("Delete topic", { kind: "danger", icon: "Trash2", onclick: () => openDeletionDialog(page, state.topic, state.mirror) }),
+    !state.mirror && mayChangeTopic(page, name, "ALTER")
+      && button("Add partitions", { icon: "Plus", onclick: () => openPartitionsDialog(page, state.topic) }),
+    mayChangeTopic(page, name, "DELETE")
+      && button("Delete topic", { kind: "danger", icon: "Trash2", onclick: confirmDeletion }),
   ];
   const view = () => [
     pageHeader({
       title: name,
       parent: { label: "Topics", href: "/topics" },
       badges: state.topic && badges(state),
-      actions: state.topic && !page.session.read_only && actions(),
+      actions: state.topic && actions(),
     }),
     mirrorNotice(name, state.mirror),
     keyFigures(state),
@@ -161,7 +166,7 @@ function partitionsTab(page, name, state) {
   const replica = (item, id) => (item.in_sync.includes(id) ? badge(String(id), null, "In sync") : badge(`${id} (out of sync)`, "warn"));
   const leader = (item) => (item.leader === null ? badge("none", "bad")
     : [h("span", null, `Broker ${item.leader}`), item.leader !== item.replicas[0] && badge("not preferred")]);
-  const moveButton = (item) => !page.session.read_only
+  const moveButton = (item) => mayChangeCluster(page, "ALTER")
     && button(`Move partition ${item.partition}`, { icon: "ArrowLeftRight", iconOnly: true, small: true, onclick: () => move(item) });
   const list = table(page, {
     label: "Partitions",
@@ -193,7 +198,7 @@ function consumersTab(page, name) {
     empty: () =>
       emptyState({ icon: "Users", title: "No consumer groups", text: "A group appears here after it has committed an offset for this topic." }),
     columns: [
-      { name: "Group", sortBy: (group) => group.id, render: (group) => h("a.row", { href: path("groups", group.id) }, group.id), width: "40%" },
+      { name: "Group", sortBy: (group) => group.id, render: ({ id }) => nameCell(path("groups", id), id), width: "40%" },
       { name: "State", kind: "wide", sortBy: (group) => group.state, render: (group) => stateBadge(group.state) },
       { name: "Type", kind: "wide", sortBy: (group) => group.type, render: (group) => group.type },
       { name: "Lag", kind: "number", sortBy: (group) => group.lag.records, render: (group) => formatLag(group.lag) },

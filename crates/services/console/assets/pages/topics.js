@@ -4,6 +4,8 @@ import { path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, formatLag, plural, rate, size } from "../lib/format.js";
+import { clippedName, wrappedName } from "../lib/names.js";
+import { mayCreateTopics } from "../lib/permissions.js";
 import { badge, button, emptyState, field, pageHeader, select, stats } from "../lib/ui.js";
 import { pagedList } from "./paged-list.js";
 
@@ -11,15 +13,17 @@ const COLUMNS = [
   { name: "Topic", sort: "name", render: topicName },
   { name: "Partitions", sort: "partitions", kind: "number wide", width: "6.75rem", render: (topic) => count(topic.partitions) },
   { name: "Replicas", sort: "replicas", kind: "number wide", width: "6.25rem", render: (topic) => count(topic.replicas) },
-  { name: "Cleanup policy", sort: "cleanup_policy", kind: "wide", width: "10rem", render: (topic) => topic.cleanup_policy ?? UNKNOWN },
+  { name: "Cleanup policy", sort: "cleanup_policy", kind: "wide", width: "9.25rem",
+    render: (topic) => topic.cleanup_policy ?? UNKNOWN },
   { name: "Size", sort: "size", kind: "number", width: "6rem", render: (topic) => size(topic.size) },
   { name: "Records in", sort: "records_in", kind: "number wide", width: "7.25rem", render: (topic) => rate(topic.records_in) },
-  { name: "Consumers", sort: "consumers", kind: "wide", width: "22%", worstFirst: true, render: consumers },
-  { name: "Health", sort: "health", width: "10rem", worstFirst: true, render: healthBadge },
+  { name: "Consumers", sort: "consumers", kind: "wide", width: "19%", worstFirst: true, render: consumers },
+  { name: "Health", sort: "health", width: "9.5rem", worstFirst: true, render: healthBadge },
 ];
 
 export function topics(page) {
-  const create = (kind) => !page.session.read_only && button("Create topic", { kind, icon: "Plus", onclick: () => openCreateDialog(page) });
+  const create = (kind) => mayCreateTopics(page)
+    && button("Create topic", { kind, icon: "Plus", onclick: () => openCreateDialog(page) });
   const list = pagedList(page, {
     url: "/api/topic-list",
     label: "Topics",
@@ -46,7 +50,7 @@ function summary(totals) {
 }
 
 function topicName({ name, is_internal }) {
-  return [h("a.row", { href: path("topics", name), title: name }, name), is_internal && badge("internal")];
+  return [h("a.row", { href: path("topics", name) }, wrappedName(name)), is_internal && badge("internal")];
 }
 
 export function healthBadge({ offline, under_replicated, partitions }) {
@@ -59,8 +63,8 @@ export function healthBadge({ offline, under_replicated, partitions }) {
 function consumers({ name, consumers: [first], consumer_count }) {
   if (!first) return h("span.muted", null, consumer_count === null ? UNKNOWN : "None");
   const others = consumer_count - 1;
-  return h("span.consumers", null,
-    h("a", { href: path("groups", first.id), title: first.id }, first.id),
+  return h("span.name-cell", null,
+    h("a", { href: path("groups", first.id) }, clippedName(first.id)),
     first.records > 0 && h("span.muted", null, `lag ${formatLag(first)}`),
     others > 0 && h("a.tag", { href: path("topics", name, "consumers"), title: plural(others, "other group") }, `+${count(others)}`));
 }

@@ -4,6 +4,8 @@ import { get, path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h, table } from "../lib/dom.js";
 import { UNKNOWN, count, duration, plural, time } from "../lib/format.js";
+import { clippedName, nameCell, wrappedName } from "../lib/names.js";
+import { mayAbortTransactions, mayChangeCluster } from "../lib/permissions.js";
 import { badge, button, callout, card, details, emptyState, loading, pageHeader, segmented, select, simpleTable, stats } from "../lib/ui.js";
 import { actionsColumn, matchesFilter, setParameter, urlSearchBox } from "./access-shared.js";
 
@@ -14,7 +16,8 @@ const STATE_TONES = { Ongoing: "info", CompleteCommit: "good", PrepareAbort: "wa
 
 const millis = (value) => (value === undefined ? UNKNOWN : duration(value / 1000));
 const partitionName = ([topic, partition]) => `${topic}-${partition}`;
-const partitionLink = (partition) => h("a", { href: path("topics", partition[0]) }, partitionName(partition));
+const partitionLink = (partition) =>
+  h("a", { href: path("topics", partition[0]) }, wrappedName(partitionName(partition)));
 
 function age(one) {
   if (one.age_ms > one.timeout_ms) return badge(millis(one.age_ms), "bad", "Past its timeout: the coordinator should abort it soon");
@@ -23,11 +26,14 @@ function age(one) {
 
 function partitionsCell({ partitions }) {
   if (!partitions?.length) return h("span.muted", null, UNKNOWN);
-  return [partitionLink(partitions[0]), partitions.length > 1 && badge(`+${partitions.length - 1}`, null, partitions.map(partitionName).join(", "))];
+
+  const [first, ...others] = partitions;
+  const more = others.length > 0 && badge(`+${others.length}`, null, others.map(partitionName).join(", "));
+  return nameCell(path("topics", first[0]), partitionName(first), more);
 }
 
 const COLUMNS = [
-  { name: "Transactional ID", sortBy: (one) => one.id, render: (one) => h("span", { title: one.id }, one.id) },
+  { name: "Transactional ID", sortBy: (one) => one.id, render: (one) => clippedName(one.id) },
   { name: "State", kind: "wide", width: "10rem", sortBy: (one) => one.state, render: (one) => badge(one.state, STATE_TONES[one.state]) },
   { name: "Age", kind: "number", width: "8rem", sortBy: (one) => one.age_ms, render: age },
   { name: "Timeout", kind: "number wide", width: "7rem", sortBy: (one) => one.timeout_ms, render: (one) => millis(one.timeout_ms) },
@@ -52,7 +58,7 @@ export function transactions(page) {
     title: page.query.get("filter") ? "No transactions match the filter" : showsAll() ? "No transactional IDs" : "No open transactions",
     text: "You see the transactional IDs that you are allowed to describe.",
   });
-  const abortButton = (one) => !page.session.read_only && one.state === "Ongoing" && one.started_ms
+  const abortButton = (one) => one.state === "Ongoing" && one.started_ms && mayAbortTransactions(page)
     && button("Abort", { kind: "danger", icon: "X", small: true, onclick: () => abort(page, one) });
   const columns = [...COLUMNS, { ...actionsColumn(abortButton), width: "8rem" }];
   const list = table(page, { label: "Transactions", id: (one) => one.id, columns, sortColumn: 2, descending: true, empty });
@@ -78,13 +84,16 @@ export function transactions(page) {
   return { title: "Transactions", view: () => [pageHeader({ title: "Transactions", subtitle }), state.data ? content(state.data) : loading(page)] };
 }
 
+const isNothingChecked = (scan) => scan?.checked === 0 && scan.skipped > 0;
+
 function summary({ data, scan }) {
   const open = data.transactions.filter((one) => one.is_open);
   const oldest = open.filter((one) => one.age_ms >= 0).sort((a, b) => b.age_ms - a.age_ms)[0];
+  const hangingCount = isNothingChecked(scan) ? null : scan?.hanging?.length;
   return stats([
     { label: "Open transactions", value: count(open.length) },
     { label: "Oldest", value: millis(oldest?.age_ms), hint: oldest?.id, tone: oldest?.age_ms >= OLD_MS && "warn" },
-    { label: "Hanging", value: count(scan?.hanging?.length), tone: scan?.hanging?.length > 0 && "bad" },
+    { label: "Hanging", value: count(hangingCount), tone: hangingCount > 0 && "bad" },
     { label: "Transactional IDs", value: count(data.total) },
   ]);
 }
@@ -92,8 +101,13 @@ function summary({ data, scan }) {
 function hangingList(page, scan) {
   if (!scan) return loading(page);
   if (scan.errorMessage) return emptyState({ icon: "CircleAlert", title: "Cannot search for hanging transactions", text: scan.errorMessage });
+  if (isNothingChecked(scan)) {
+    const text = "The search needs partitions that are online and that you may read.";
+    return emptyState({ icon: "Lock", title: "No partitions could be checked", text });
+  }
+
   const skipped = scan.skipped ? ` Skipped ${count(scan.skipped)} that are offline or that you may not read.` : "";
-  const abortButton = (one) => !page.session.read_only
+  const abortButton = (one) => (mayChangeCluster(page, "ALTER") || mayChangeCluster(page, "CLUSTER_ACTION"))
     && button("Abort", { kind: "danger", icon: "X", small: true, onclick: () => abortHanging(page, one) });
   return simpleTable({
     label: "Hanging transactions by partition",

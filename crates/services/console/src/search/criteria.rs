@@ -6,13 +6,14 @@ use crate::response::HttpError;
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use client::{Client, Isolation};
 use record::RecordView;
-use record_filter::filter::{RecordFilter, SubstringPrefilter};
+use record_filter::filter::{RecordField, RecordFilter, SubstringPrefilter};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Default number of records per page.
 const DEFAULT_PAGE_SIZE: usize = 50;
 const LIMIT_MAX: usize = 5_000;
+const COLUMNS_MAX: usize = 12;
 
 /// The criteria of a search.
 pub(super) struct SearchCriteria {
@@ -29,6 +30,8 @@ pub(super) struct SearchCriteria {
     pub(super) isolation: Isolation,
     pub(super) limit: usize,
     pub(super) is_tailing: bool,
+    /// The fields that each row of the results lists separately.
+    pub(super) columns: Vec<RecordField>,
 }
 
 impl SearchCriteria {
@@ -62,6 +65,7 @@ impl SearchCriteria {
                 .unwrap_or(DEFAULT_PAGE_SIZE)
                 .clamp(1, LIMIT_MAX),
             is_tailing: query.is_set("follow"),
+            columns: requested_columns(query)?,
         })
     }
 
@@ -210,4 +214,21 @@ impl SearchCriteria {
             .await?;
         Ok(Some(offsets))
     }
+}
+
+/// Parses the query's `column` parameters.
+fn requested_columns(query: &Query) -> Result<Vec<RecordField>, HttpError> {
+    if query.get_all("column").count() > COLUMNS_MAX {
+        return Err(HttpError::bad_request(format!(
+            "a search can have at most {COLUMNS_MAX} columns"
+        )));
+    }
+
+    let mut columns = Vec::new();
+    for name in query.get_all("column") {
+        let field = RecordField::parse(name)
+            .map_err(|error| HttpError::bad_request(format!("invalid column `{name}`: {error}")))?;
+        columns.push(field);
+    }
+    Ok(columns)
 }
