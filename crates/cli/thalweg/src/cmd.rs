@@ -1,6 +1,7 @@
 //! CLI commands, one per module.
 
 pub(crate) mod acl;
+pub(crate) mod apply;
 pub(crate) mod args;
 pub(crate) mod bench;
 pub(crate) mod cluster;
@@ -65,6 +66,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Quota(command) => {
             client_command(command.connection().verbose, quota::run(command))
         }
+        Command::Apply(command) => client_command(command.connection.verbose, apply::run(command)),
         Command::Token(command) => {
             client_command(command.connection().verbose, token::run(command))
         }

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The guide's pages in reading order. Each page relies on the cluster state that the earlier pages created.
-const GUIDE_PAGES: [&str; 22] = [
+const GUIDE_PAGES: [&str; 23] = [
     "start.md",
     "quickstart.md",
     "sql.md",
@@ -44,6 +44,7 @@ const GUIDE_PAGES: [&str; 22] = [
     "troubleshoot.md",
     "migrate-node.md",
     "tutorial.md",
+    "apply.md",
 ];
 /// Configs that enable the authorizer and make the test's user a super user, so that the commands in the guide's ACL
 /// pages work.

@@ -1,8 +1,8 @@
 //! `thalweg acl`.
 
 mod explain;
-mod resources;
-mod roles;
+pub(super) mod resources;
+pub(super) mod roles;
 
 use authorizer::{Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use clap::{Args, Subcommand};
@@ -160,7 +160,7 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
 }
 
 /// Expands a bare user name to a principal: `alice` becomes `User:alice`.
-fn to_principal(user: &str) -> String {
+pub(super) fn to_principal(user: &str) -> String {
     if user.contains(':') {
         user.to_owned()
     } else {

@@ -79,6 +79,8 @@ pub(crate) enum Command {
     /// Manage client quotas
     #[command(subcommand, visible_alias = "quotas")]
     Quota(crate::cmd::quota::QuotaCommand),
+    /// Create and update the topics, users, ACLs and quotas that a file declares
+    Apply(crate::cmd::apply::ApplyArgs),
     /// Create, list, renew and expire delegation tokens
     #[command(subcommand, visible_alias = "tokens")]
     Token(crate::cmd::token::TokenCommand),

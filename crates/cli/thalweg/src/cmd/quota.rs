@@ -59,24 +59,21 @@ pub(crate) struct QuotaEntityArgs {
     ip: Option<String>,
 }
 
-impl QuotaEntityArgs {
-    fn entity(self) -> QuotaEntity {
-        let parts = [
-            ("user", self.user),
-            ("client-id", self.client_id),
-            ("ip", self.ip),
-        ];
-
-        let mut entity = Vec::new();
-        for (kind, name) in parts {
-            match name {
-                Some(name) if name == DEFAULT_ENTITY_NAME => entity.push((kind.to_owned(), None)),
-                Some(name) => entity.push((kind.to_owned(), Some(name))),
-                None => {}
-            }
+/// Returns the entity with these parts, in which the name `default` selects the default entity.
+pub(super) fn quota_entity(
+    user: Option<String>,
+    client_id: Option<String>,
+    ip: Option<String>,
+) -> QuotaEntity {
+    let mut entity = Vec::new();
+    for (kind, name) in [("user", user), ("client-id", client_id), ("ip", ip)] {
+        match name {
+            Some(name) if name == DEFAULT_ENTITY_NAME => entity.push((kind.to_owned(), None)),
+            Some(name) => entity.push((kind.to_owned(), Some(name))),
+            None => {}
         }
-        entity
     }
+    entity
 }
 
 fn parse_name_number(text: &str) -> Result<(String, f64), InvalidValue> {
@@ -105,7 +102,8 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             entity, set, unset, ..
         } => {
             let changes = super::config::config_changes(set, unset);
-            set_quotas(&admin, &entity.entity(), &changes, format).await
+            let entity = quota_entity(entity.user, entity.client_id, entity.ip);
+            set_quotas(&admin, &entity, &changes, format).await
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Kafka has no request that creates a user: a user exists if it has a credential, and one request changes one of them.
 //! Two commands that create the same user at the same time can therefore both succeed.
 
-mod password;
+pub(super) mod password;
 
 use crate::cmd::security::client_files::{ClientSettings, PASSWORD_FILE};
 use crate::invalid_value::InvalidValue;
@@ -18,7 +18,7 @@ use password::PasswordArgs;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-const ALL_HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
+pub(super) const ALL_HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
@@ -67,21 +67,21 @@ pub(crate) struct CredentialArgs {
     connection: ConnectionArgs,
 }
 
-fn parse_name(text: &str) -> Result<String, InvalidValue> {
+pub(super) fn parse_name(text: &str) -> Result<String, InvalidValue> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err(InvalidValue::EmptyUserName),
         name => Ok(name.to_owned()),
     }
 }
 
-fn parse_mechanism(text: &str) -> Result<ScramHash, InvalidValue> {
+pub(super) fn parse_mechanism(text: &str) -> Result<ScramHash, InvalidValue> {
     ALL_HASHES
         .into_iter()
         .find(|hash| mechanism_name(*hash).eq_ignore_ascii_case(text))
         .ok_or(InvalidValue::ScramMechanism)
 }
 
-fn mechanism_name(hash: ScramHash) -> &'static str {
+pub(super) fn mechanism_name(hash: ScramHash) -> &'static str {
     Mechanism::Scram(hash).name()
 }
 

@@ -388,6 +388,27 @@ impl Admin {
         entity: &QuotaEntity,
         changes: &BTreeMap<String, Option<f64>>,
     ) -> Result<(), Error> {
+        self.send_quota_changes(entity, changes, false).await
+    }
+
+    /// Checks that [`Admin::alter_quotas`] would succeed, without changing anything.
+    ///
+    /// # Errors
+    /// Fails if the broker would reject the changes.
+    pub async fn validate_quotas(
+        &self,
+        entity: &QuotaEntity,
+        changes: &BTreeMap<String, Option<f64>>,
+    ) -> Result<(), Error> {
+        self.send_quota_changes(entity, changes, true).await
+    }
+
+    async fn send_quota_changes(
+        &self,
+        entity: &QuotaEntity,
+        changes: &BTreeMap<String, Option<f64>>,
+        validate_only: bool,
+    ) -> Result<(), Error> {
         let mut entry = quota::EntryData::default();
         for (entity_type, name) in entity {
             entry.entity.push(quota::EntityData {
@@ -407,6 +428,7 @@ impl Admin {
 
         let request = AlterClientQuotasRequest {
             entries: vec![entry],
+            validate_only,
             ..AlterClientQuotasRequest::default()
         };
 

@@ -274,8 +274,8 @@ impl Admin {
                 .broker_versions(ApiKey::IncrementalAlterConfigs)
                 .is_some()
             {
-                let configs = incremental_changes(changes);
-                self.incremental_alter_configs(&channel, resource, configs, &context)
+                let request = incremental_request(resource, incremental_changes(changes));
+                self.incremental_alter_configs(&channel, &request, &context)
                     .await
             } else {
                 self.legacy_alter_configs(&channel, resource, changes, &context)
@@ -284,6 +284,32 @@ impl Admin {
         };
 
         // Kafka marks an unknown topic as retriable, but retrying would only delay the error.
+        self.client
+            .with_retries_unless(&context, attempt, is_unknown_topic)
+            .await
+    }
+
+    /// Checks that [`Admin::alter_configs`] would succeed for a topic, without changing anything.
+    ///
+    /// # Errors
+    /// Fails if the broker would reject the changes, or is older than Kafka 2.3.
+    pub async fn validate_topic_configs(
+        &self,
+        topic: &str,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<(), Error> {
+        let resource = ConfigResource::Topic(topic.to_owned());
+        let context = format!("cannot alter the configs of {resource}");
+        let request = IncrementalAlterConfigsRequest {
+            validate_only: true,
+            ..incremental_request(&resource, incremental_changes(changes))
+        };
+
+        let attempt = async || {
+            let channel = self.client.controller_channel().await?;
+            self.incremental_alter_configs(&channel, &request, &context)
+                .await
+        };
         self.client
             .with_retries_unless(&context, attempt, is_unknown_topic)
             .await
@@ -312,7 +338,8 @@ impl Admin {
                 value: Some(Cow::Owned(items.to_owned())),
                 ..AlterableConfig::default()
             };
-            self.incremental_alter_configs(&channel, &resource, vec![change], &context)
+            let request = incremental_request(&resource, vec![change]);
+            self.incremental_alter_configs(&channel, &request, &context)
                 .await
         };
 
@@ -325,23 +352,10 @@ impl Admin {
     async fn incremental_alter_configs(
         &self,
         channel: &Channel,
-        resource: &ConfigResource,
-        configs: Vec<AlterableConfig<'static>>,
+        request: &IncrementalAlterConfigsRequest<'_>,
         context: &str,
     ) -> Result<(), Error> {
-        let (resource_type, name) = resource.type_and_name();
-        let altered = AlterConfigsResource {
-            resource_type,
-            resource_name: Cow::Owned(name),
-            configs,
-            ..AlterConfigsResource::default()
-        };
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![altered],
-            ..IncrementalAlterConfigsRequest::default()
-        };
-
-        let frame = self.client.send(channel, &request).await?;
+        let frame = self.client.send(channel, request).await?;
         let response = frame.decode()?;
 
         let result = response
@@ -465,6 +479,23 @@ fn values_by_topic(
     }
 
     Ok(values)
+}
+
+fn incremental_request(
+    resource: &ConfigResource,
+    configs: Vec<AlterableConfig<'static>>,
+) -> IncrementalAlterConfigsRequest<'static> {
+    let (resource_type, name) = resource.type_and_name();
+    let altered = AlterConfigsResource {
+        resource_type,
+        resource_name: Cow::Owned(name),
+        configs,
+        ..AlterConfigsResource::default()
+    };
+    IncrementalAlterConfigsRequest {
+        resources: vec![altered],
+        ..IncrementalAlterConfigsRequest::default()
+    }
 }
 
 fn incremental_changes(

@@ -23,15 +23,15 @@ pub(crate) struct ResourceArgs {
 
 /// The resources that an ACL applies to.
 #[derive(Clone)]
-pub(super) struct AclResourcePattern {
-    pub(super) resource_type: ResourceType,
-    pub(super) name: Box<str>,
-    pub(super) pattern: PatternType,
+pub(crate) struct AclResourcePattern {
+    pub(crate) resource_type: ResourceType,
+    pub(crate) name: Box<str>,
+    pub(crate) pattern: PatternType,
 }
 
 impl AclResourcePattern {
     /// Parses a resource name. A trailing `*` marks a prefix, but `*` alone is the literal wildcard.
-    pub(super) fn parse(resource_type: ResourceType, text: &str) -> AclResourcePattern {
+    pub(crate) fn parse(resource_type: ResourceType, text: &str) -> AclResourcePattern {
         let (name, pattern) = match text.strip_suffix('*') {
             Some(prefix) if !prefix.is_empty() => (prefix, PatternType::Prefixed),
             _ => (text, PatternType::Literal),

@@ -43,7 +43,7 @@ impl FromStr for PermissionArg {
 
 impl PermissionArg {
     /// Returns the operations that apply to resources of type `kind`, which may be none.
-    pub(super) fn operations_for(self, kind: ResourceType) -> Vec<Operation> {
+    pub(crate) fn operations_for(self, kind: ResourceType) -> Vec<Operation> {
         match self {
             PermissionArg::Operation(operation) => {
                 let applies = operation == Operation::All || kind.operations().contains(&operation);

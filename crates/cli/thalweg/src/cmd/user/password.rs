@@ -12,7 +12,7 @@ const CTRL_C: u8 = 3;
 
 /// The reason why text cannot be a password.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum InvalidPassword {
+pub(crate) enum InvalidPassword {
     #[error("it is empty; provide one, or use --generate")]
     Empty,
     #[error("it is longer than {PASSWORD_BYTES_MAX} bytes")]
@@ -58,11 +58,12 @@ impl PasswordArgs {
 }
 
 /// Reads enough to detect a password that is too long.
-fn read_limited(source: impl Read) -> io::Result<String> {
+pub(crate) fn read_limited(source: impl Read) -> io::Result<String> {
     io::read_to_string(source.take(2 * PASSWORD_BYTES_MAX as u64))
 }
 
-fn single_line(text: &str) -> Result<String, InvalidPassword> {
+/// Returns the password in `text`, without its line ending.
+pub(crate) fn single_line(text: &str) -> Result<String, InvalidPassword> {
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(InvalidPassword::Empty),
         line if line.len() > PASSWORD_BYTES_MAX => Err(InvalidPassword::TooLong),
