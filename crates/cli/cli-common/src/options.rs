@@ -370,7 +370,8 @@ fn configured_bootstrap(settings: &Properties) -> Option<String> {
     settings.get("bootstrap.servers").map(str::to_owned)
 }
 
-/// Reads the timeouts and socket buffer sizes from a client config. A `--timeout` takes precedence over its timeouts.
+/// Reads the client ID, timeouts and socket buffer sizes from a client config. A `--timeout` takes precedence over its
+/// timeouts.
 fn client_options(
     settings: &Properties,
     explicit_timeout: Option<Duration>,
@@ -387,7 +388,10 @@ fn client_options(
     let request_timeout = explicit_timeout.or(request_timeout).unwrap_or(api_timeout);
 
     let channel = network::ChannelOptions {
-        client_id: "thalweg-cli".to_owned(),
+        client_id: settings
+            .get("client.id")
+            .unwrap_or("thalweg-cli")
+            .to_owned(),
         connect_timeout: connect_timeout.min(api_timeout),
         request_timeout,
         send_buffer_bytes: buffer_size_config(settings, "send.buffer.bytes")?,
@@ -510,13 +514,14 @@ mod tests {
     #[test]
     fn client_config_sets_timeouts_and_buffers_unless_timeout_is_given() {
         let settings = Properties::parse(
-            "request.timeout.ms=90000\nsend.buffer.bytes=-1\nreceive.buffer.bytes=4096",
+            "request.timeout.ms=90000\nsend.buffer.bytes=-1\nreceive.buffer.bytes=4096\nclient.id=billing",
         );
         let channel = |timeout| {
             client_options(&settings, timeout)
                 .expect("the config should be valid")
                 .channel
         };
+        assert_eq!(channel(None).client_id, "billing");
         assert_eq!(channel(None).request_timeout, Duration::from_secs(90));
         assert_eq!(
             (

@@ -15,6 +15,7 @@ pub(crate) mod doctor;
 mod environment;
 pub(crate) mod group;
 pub(crate) mod http_services;
+pub(crate) mod kafka_tool;
 pub(crate) mod kubernetes;
 mod local_cluster;
 pub(crate) mod migration;
@@ -88,6 +89,9 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::Dev(command) => dev::run(&command),
         Command::Demo(command) => demo::run(&command),
         Command::Security(command) => security::run(&command),
+        Command::KafkaTool(command) => {
+            client_command(command.connection.verbose, kafka_tool::run(command))
+        }
         Command::Kubernetes(command) => kubernetes::run(&command),
         Command::Storage(command) => storage::run(command),
         Command::Completion(command) => completion_and_man::print_completion_script(&command),

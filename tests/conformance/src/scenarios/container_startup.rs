@@ -334,7 +334,7 @@ impl ImageScripts {
             std::path::absolute(thalweg_binary(context)?).context("resolving the binary's path")?;
         symlink(binary, root.join("bin/thalweg")).context("thalweg")?;
         let tools = "acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
-                     metadata-quorum storage topics";
+                     get-offsets metadata-quorum storage topics";
         for tool in tools.split(' ') {
             symlink(
                 root.join("opt/kafka/libexec/kafka-tool"),
@@ -372,7 +372,10 @@ pub(super) fn image_scripts_run_kafka_tools(
     let address = format!("127.0.0.1:{}", context.reserve_port());
     let image = ImageScripts::copy(
         context,
-        format!("KAFKA_LISTENERS=PLAINTEXT://{address} B=--bootstrap-server={address}"),
+        format!(
+            "KAFKA_LISTENERS=PLAINTEXT://{address} B=--bootstrap-server={address} KAFKA_SUPER_USERS=User:ANONYMOUS \
+             KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+        ),
     )?;
     expect_failure(
         &mut image.shell("KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 etc/kafka/docker/run"),
@@ -404,7 +407,9 @@ pub(super) fn image_scripts_run_kafka_tools(
             "",
         ),
         (
-            "kafka-console-consumer $B --topic t --from-beginning --max-messages 1 --group g | sed 's/^/=/'",
+            "echo group.id=g > consumer.properties
+             kafka-console-consumer $B --topic t --max-messages 1 --consumer.config consumer.properties \
+                 --consumer-property auto.offset.reset=earliest --consumer-property client.id=c | sed 's/^/=/'",
             "=v\n",
         ),
         (
@@ -414,6 +419,20 @@ pub(super) fn image_scripts_run_kafka_tools(
             "k:v\n",
         ),
         ("kafka-consumer-groups $B --list", "g\n"),
+        ("kafka-get-offsets $B --topic t --time -1", "t:0:1\n"),
+        (
+            "kafka-consumer-groups $B --reset-offsets --group g --all-topics --shift-by -1 --execute
+             kafka-consumer-groups $B --describe --group g | tr -s ' '",
+            "g t 0 0 1 1 - - -\n",
+        ),
+        (
+            "kafka-acls $B --add --allow-principal User:a --consumer --topic t --group g",
+            "name=g, patternType=LITERAL)`: \n \t(principal=User:a, host=*, operation=READ, permissionType=ALLOW)\n",
+        ),
+        (
+            "kafka-configs $B --alter --user a --add-config 'SCRAM-SHA-256=[iterations=4097,password=secret]'",
+            "Completed updating config for user a.\n",
+        ),
         (
             "kafka-configs $B --alter --entity-type topics --entity-name t --add-config segment.ms=8000000",
             "",
@@ -434,7 +453,10 @@ pub(super) fn image_scripts_run_kafka_tools(
         &mut image.shell("kafka-topics $B --describe --unavailable-partitions"),
         "is not supported",
     )?;
-    expect_failure(&mut image.shell("kafka-acls $B --list"), "thalweg acl")
+    expect_failure(
+        &mut image.shell("kafka-acls $B --add --topic t"),
+        "--allow-principal",
+    )
 }
 
 pub(super) fn image_scripts_use_bitnamis_volume(

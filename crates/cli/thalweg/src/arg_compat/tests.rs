@@ -334,7 +334,8 @@ fn every_command_has_valid_examples() {
 /// Checks that every command has `--output json`. The scenario `help_examples_print_json` checks what they print.
 #[test]
 fn every_command_has_json_output() {
-    const EXEMPT: [(&str, &str); 6] = [
+    const KAFKA_FORMAT: &str = "prints what Kafka's tool prints";
+    const EXEMPT: [(&str, &str); 11] = [
         (
             "thalweg server",
             "runs until it is stopped, and has --log-format json",
@@ -344,6 +345,11 @@ fn every_command_has_json_output() {
             "thalweg kubernetes prepare",
             "is the init container of the Helm chart",
         ),
+        ("thalweg kafka-tool acls", KAFKA_FORMAT),
+        ("thalweg kafka-tool configs", KAFKA_FORMAT),
+        ("thalweg kafka-tool consumer-groups", KAFKA_FORMAT),
+        ("thalweg kafka-tool get-offsets", KAFKA_FORMAT),
+        ("thalweg kafka-tool describe-topics", KAFKA_FORMAT),
         ("thalweg demo", "is a narrated tour"),
         ("thalweg completion", "prints a shell script"),
         ("thalweg man", "prints man pages"),

@@ -111,6 +111,9 @@ pub(crate) enum Command {
     /// Run a step of the Helm chart inside a pod
     #[command(subcommand, hide = true)]
     Kubernetes(crate::cmd::kubernetes::KubernetesCommand),
+    /// Run an admin script of the image that replaces apache/kafka
+    #[command(hide = true)]
+    KafkaTool(crate::cmd::kafka_tool::KafkaToolArgs),
     /// Measure a cluster's throughput and latency
     #[command(subcommand, alias = "perf")]
     Bench(crate::cmd::bench::BenchCommand),

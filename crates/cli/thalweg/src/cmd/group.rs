@@ -5,7 +5,7 @@ mod lag;
 mod list;
 mod messages;
 mod rebalance_history;
-mod reset;
+pub(super) mod reset;
 
 use crate::broker_queries::BrokerQueries;
 use crate::invalid_value::InvalidValue;

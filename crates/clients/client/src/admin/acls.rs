@@ -151,6 +151,17 @@ impl Admin {
     /// # Errors
     /// Fails if the broker rejects the request.
     pub async fn scram_users(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
+        let users = self.scram_iterations().await?.into_iter();
+        Ok(users
+            .map(|(user, credentials)| (user, credentials.into_keys().collect()))
+            .collect())
+    }
+
+    /// Returns the iteration count of each SCRAM credential, by user and mechanism.
+    ///
+    /// # Errors
+    /// Fails if the broker rejects the request.
+    pub async fn scram_iterations(&self) -> Result<BTreeMap<String, BTreeMap<String, i32>>, Error> {
         // Both null and an empty list select all users, but Kafka reports a denial only for the empty list.
         let request = DescribeUserScramCredentialsRequest {
             users: Some(Vec::new()),
@@ -170,10 +181,11 @@ impl Admin {
                 response.error_message.as_deref(),
             )?;
 
-            let mut users = Vec::new();
+            let mut users = BTreeMap::new();
             for result in &response.results {
-                let mechanisms = result.credential_infos.iter().map(mechanism_name).collect();
-                users.push((result.user.to_string(), mechanisms));
+                let credentials = result.credential_infos.iter();
+                let iterations = credentials.map(|info| (mechanism_name(info), info.iterations));
+                users.insert(result.user.to_string(), iterations.collect());
             }
             Ok(users)
         };

@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::error::Error;
-use auth::{ITERATIONS_MIN, Mechanism, ScramHash};
+use auth::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ScramHash};
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -64,12 +64,33 @@ impl Admin {
         hash: ScramHash,
         password: &str,
     ) -> Result<(), Error> {
+        self.set_scram_credential(user, hash, password, ITERATIONS)
+            .await
+    }
+
+    /// Works like [`Admin::set_scram_password`], with a PBKDF2 iteration count from 4,096 to 16,384.
+    ///
+    /// # Errors
+    /// Fails as [`Admin::set_scram_password`] does, and if `iterations` is out of range.
+    pub async fn set_scram_credential(
+        &self,
+        user: &str,
+        hash: ScramHash,
+        password: &str,
+        iterations: NonZeroU32,
+    ) -> Result<(), Error> {
+        let Ok(count @ ITERATIONS_MIN..=ITERATIONS_MAX) = i32::try_from(iterations.get()) else {
+            return Err(Error::Invalid(format!(
+                "cannot set the password: iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}"
+            )));
+        };
+
         let salt = channel::random_hex().into_bytes();
         let upsertion = ScramCredentialUpsertion {
             name: user.into(),
             mechanism: hash.code(),
-            iterations: ITERATIONS_MIN,
-            salted_password: hash.salted_password(password, &salt, ITERATIONS).into(),
+            iterations: count,
+            salted_password: hash.salted_password(password, &salt, iterations).into(),
             salt: salt.into(),
             ..ScramCredentialUpsertion::default()
         };

@@ -105,7 +105,7 @@ pub(super) async fn is_share(admin: &Admin, group: &str) -> Result<bool, Failure
 }
 
 /// Parses `TOPIC` or `TOPIC:P,P..`.
-pub(super) fn parse_topic_selection(text: &str) -> Result<TopicSelection, InvalidValue> {
+pub(crate) fn parse_topic_selection(text: &str) -> Result<TopicSelection, InvalidValue> {
     let invalid = || InvalidValue::TopicSelection {
         text: text.to_owned(),
     };
@@ -135,11 +135,11 @@ fn parse_partition_list(list: &str) -> Option<Vec<i32>> {
     Some(partitions)
 }
 
-fn parse_time_arg(text: &str) -> Result<i64, InvalidValue> {
+pub(crate) fn parse_time_arg(text: &str) -> Result<i64, InvalidValue> {
     parse_millis(text).ok_or(InvalidValue::Time)
 }
 
-fn parse_duration_arg(text: &str) -> Result<i64, InvalidValue> {
+pub(crate) fn parse_duration_arg(text: &str) -> Result<i64, InvalidValue> {
     parse_duration_millis(text).ok_or(InvalidValue::Duration {
         examples: "90s, 15m, 2h, 7d or P1DT2H",
     })
@@ -232,7 +232,7 @@ async fn selected_partitions(
 }
 
 /// Resolves topic arguments to topic-partitions.
-pub(super) async fn resolve_partitions(
+pub(crate) async fn resolve_partitions(
     admin: &Admin,
     topics: &[TopicSelection],
 ) -> Result<BTreeSet<TopicPartition>, Failure> {
