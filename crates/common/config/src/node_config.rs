@@ -572,9 +572,16 @@ fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<u
 fn has_authorizer(values: &RawConfigValues<'_>, errors: &mut Vec<String>) -> bool {
     const STANDARD_AUTHORIZER_CLASS: &str =
         "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    // These classes kept their ACLs in ZooKeeper. `StandardAuthorizer` replaced them, with the same ACLs and configs.
+    const ZOOKEEPER_AUTHORIZER_CLASSES: [&str; 2] = [
+        "kafka.security.authorizer.AclAuthorizer",
+        "kafka.security.auth.SimpleAclAuthorizer",
+    ];
+
     match values.get_explicit("authorizer.class.name") {
         None => false,
         Some(STANDARD_AUTHORIZER_CLASS) => true,
+        Some(class) if ZOOKEEPER_AUTHORIZER_CLASSES.contains(&class) => true,
         Some(other) => {
             errors.push(format!(
                 "authorizer.class.name is {other}, which this node cannot load: only {STANDARD_AUTHORIZER_CLASS} is supported"

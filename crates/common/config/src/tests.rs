@@ -157,6 +157,17 @@ fn rejects_listener_prefix_on_configs_that_do_not_support_it() {
 }
 
 #[test]
+fn zookeeper_authorizer_names_enable_authorization() {
+    for class in [
+        "kafka.security.authorizer.AclAuthorizer",
+        "kafka.security.auth.SimpleAclAuthorizer",
+    ] {
+        let config = parse_config_with(&format!("authorizer.class.name={class}")).unwrap();
+        assert!(config.has_authorizer, "{class}");
+    }
+}
+
+#[test]
 fn errors_name_the_invalid_config() {
     for (line, word) in [
         ("num.partitions=0", "num.partitions"),

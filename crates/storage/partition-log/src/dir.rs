@@ -20,7 +20,13 @@ pub enum MetaPropertiesError {
     /// The named property is missing.
     #[error("{0} is missing")]
     Missing(&'static str),
-    /// The file has this version, which is not 1.
+    /// The file has version 0.
+    #[error(
+        "a Kafka broker in ZooKeeper mode wrote this directory, and its metadata is in ZooKeeper. To keep the data, \
+         migrate that cluster to KRaft with Kafka 3.9, or mirror it. Otherwise, use an empty directory"
+    )]
+    ZooKeeperMode,
+    /// The file has this version, which is neither 0 nor 1.
     #[error("unsupported version {0}; only version 1 (KRaft) is supported")]
     UnsupportedVersion(String),
     /// The node ID is missing or is not an integer.
@@ -64,6 +70,9 @@ impl MetaProperties {
     pub fn parse(text: &str) -> Result<MetaProperties, MetaPropertiesError> {
         let version =
             find_property(text, "version").ok_or(MetaPropertiesError::Missing("version"))?;
+        if version == "0" {
+            return Err(MetaPropertiesError::ZooKeeperMode);
+        }
         if version != "1" {
             return Err(MetaPropertiesError::UnsupportedVersion(version.to_owned()));
         }

@@ -16,6 +16,8 @@ pub(crate) const CLUSTER_ID: &str = "CLUSTER_ID";
 const BITNAMI_CLUSTER_ID: &str = "KAFKA_KRAFT_CLUSTER_ID";
 /// The variable that holds the first voters of a dynamic quorum.
 pub(crate) const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
+/// The variable that holds the first SCRAM users of a cluster.
+pub(crate) const INITIAL_SCRAM_CREDENTIALS: &str = "KAFKA_INITIAL_SCRAM_CREDENTIALS";
 
 /// The configs that set the prefixes of the tiered storage settings, with their defaults.
 const PLUGIN_PREFIXES: [(&str, &str); 2] = [
@@ -30,6 +32,8 @@ pub(crate) struct Environment {
     pub(crate) cluster_id: Option<String>,
     /// The value of `KAFKA_INITIAL_CONTROLLERS`: `ID@HOST:PORT:DIRECTORY-ID,...`.
     pub(crate) initial_controllers: Option<String>,
+    /// The value of `KAFKA_INITIAL_SCRAM_CREDENTIALS`: one `MECHANISM=[name=NAME,password=PASSWORD]` per line.
+    pub(crate) initial_scram_credentials: Option<String>,
     /// The variables that may be configs, by config name.
     variables: BTreeMap<String, Variable>,
 }
@@ -83,12 +87,14 @@ impl Environment {
             by_key.insert(key, Variable { name, value });
         }
 
-        // These two are inputs for formatting the storage, and must not be applied as configs.
+        // These are inputs for formatting the storage, and must not be applied as configs.
         let cluster_id = by_key.remove(CLUSTER_ID);
         let initial_controllers = by_key.remove(INITIAL_CONTROLLERS);
+        let initial_scram_credentials = by_key.remove(INITIAL_SCRAM_CREDENTIALS);
         Ok(Environment {
             cluster_id: cluster_id.and_then(Variable::trimmed_value),
             initial_controllers: initial_controllers.and_then(Variable::trimmed_value),
+            initial_scram_credentials: initial_scram_credentials.and_then(Variable::trimmed_value),
             variables: by_key,
         })
     }
@@ -140,7 +146,7 @@ impl Environment {
 fn setting_key(variable_name: &str) -> Option<String> {
     match variable_name {
         CLUSTER_ID | BITNAMI_CLUSTER_ID => return Some(CLUSTER_ID.to_owned()),
-        INITIAL_CONTROLLERS => return Some(INITIAL_CONTROLLERS.to_owned()),
+        INITIAL_CONTROLLERS | INITIAL_SCRAM_CREDENTIALS => return Some(variable_name.to_owned()),
         _ => {}
     }
 

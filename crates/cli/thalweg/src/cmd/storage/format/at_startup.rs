@@ -12,11 +12,14 @@
 //!
 //! A voter that lost its disk has forgotten its votes and its log, so it must not reuse its directory ID (KIP-853).
 
+use super::scram::{NewUser, parse_scram_arg};
 use super::{
     DEFAULT_CONTROLLER_LISTENER, LogDirFormatSpec, all_dirs, check_cluster_id,
     default_feature_levels, new_cluster_id, os_seeded_rng, parse_voters, standalone_voters,
 };
-use crate::cmd::environment::{CLUSTER_ID, Environment, INITIAL_CONTROLLERS};
+use crate::cmd::environment::{
+    CLUSTER_ID, Environment, INITIAL_CONTROLLERS, INITIAL_SCRAM_CREDENTIALS,
+};
 use cli_common::output::Failure;
 use config::{NodeConfig, keys};
 use metadata::MetadataVersion;
@@ -78,6 +81,7 @@ pub(crate) fn format_at_startup(
     }
     check_cluster_id(&cluster_id)?;
 
+    let users = first_users(environment)?;
     let mut rng = os_seeded_rng()?;
     let voters = first_voters(config, environment.initial_controllers.as_deref(), &mut rng)?;
     let spec = LogDirFormatSpec {
@@ -85,7 +89,7 @@ pub(crate) fn format_at_startup(
         cluster_id: &cluster_id,
         feature_levels: &default_feature_levels(MetadataVersion::LATEST, config),
         voters: voters.as_ref(),
-        users: &[],
+        users: &users,
     };
     spec.write(&dirs, &mut rng)?;
 
@@ -120,9 +124,27 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
     }
 
     for dir in dirs {
+        // An unreadable `meta.properties` is the better explanation of why the directory is not empty.
+        super::load_meta_properties(dir)?;
         super::check_empty(dir)?;
     }
     Ok(true)
+}
+
+/// Returns the SCRAM users that the environment lists. An error names the line, but not its text.
+fn first_users(environment: &Environment) -> Result<Vec<NewUser>, Failure> {
+    let text = environment.initial_scram_credentials.as_deref();
+
+    let mut users = Vec::new();
+    for (number, line) in (1..).zip(text.unwrap_or_default().lines()) {
+        let user = parse_scram_arg(line.trim()).map_err(|reason| {
+            Failure::msg(format!(
+                "{INITIAL_SCRAM_CREDENTIALS}, line {number}: {reason}"
+            ))
+        })?;
+        users.push(user);
+    }
+    Ok(users)
 }
 
 fn bootstrap_servers(config: &NodeConfig) -> impl Iterator<Item = &str> {
