@@ -13,9 +13,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The checks in `checks.sh`, and the guide's page.
-const CHECKS: [&str; 12] = [
+const CHECKS: [&str; 17] = [
     "no_variables",
     "bitnami_volume",
+    "bitnami_security",
+    "zookeeper_one_broker",
+    "zookeeper_two_brokers",
+    "zookeeper_data",
+    "any_user",
     "tls_secrets",
     "minimal_image",
     "apache_one_node",

@@ -1,5 +1,5 @@
-# The image that replaces apache/kafka and confluentinc/cp-kafka in development and tests. `cargo xtask package` builds
-# it without a container engine. To build it with Docker, run that command first, then:
+# The image that replaces apache/kafka, confluentinc/cp-kafka and bitnami/kafka in development and tests.
+# `cargo xtask package` builds it without a container engine. To build it with Docker, run that command first, then:
 #   docker build --tag thalweg-kafka --file packaging/container/kafka/Dockerfile target/package/kafka-image
 FROM scratch
 ARG TARGETARCH=amd64

@@ -46,17 +46,28 @@ const KAFKA_TOOLS: &str = "kafka-acls kafka-broker-api-versions kafka-cluster ka
     kafka-transactions zookeeper-server-start";
 const KAFKA_TOOL_SCRIPT: &str = "/opt/kafka/libexec/kafka-tool";
 
+/// The directories in which every user can create files, so that the container can run with any user ID. A new volume
+/// inherits the mode of the directory on which it is mounted.
+const WRITABLE_DIRS: [&str; 8] = [
+    "bitnami/kafka",
+    "bitnami/kafka/data",
+    "etc/kafka",
+    "opt/bitnami/kafka/config",
+    "tmp",
+    "tmp/kafka-logs",
+    "tmp/kraft-combined-logs",
+    "var/lib/kafka/data",
+];
+
 /// Adds the shell, the tools and the scripts to an image's root directory.
 pub(super) fn add_files(root: &Path, architecture: &str, tree: &Path) -> Result<(), String> {
-    for dir in [
-        "bitnami/kafka/data",
+    let read_only_dirs = [
         "opt/kafka/bin",
         "etc/kafka/secrets",
         "mnt/shared/config",
-        "var/lib/kafka/data",
         "usr/bin",
-        "tmp",
-    ] {
+    ];
+    for dir in read_only_dirs.into_iter().chain(WRITABLE_DIRS) {
         std::fs::create_dir_all(tree.join(dir)).map_err(path_error(tree))?;
     }
     let link = |target: &str, name: &str| {
@@ -87,8 +98,13 @@ pub(super) fn add_files(root: &Path, architecture: &str, tree: &Path) -> Result<
         link(KAFKA_TOOL_SCRIPT, &format!("opt/kafka/bin/{name}.sh"))?;
         link(KAFKA_TOOL_SCRIPT, &format!("usr/bin/{name}"))?;
     }
-    std::fs::set_permissions(tree.join("tmp"), PermissionsExt::from_mode(0o1777))
-        .map_err(path_error(tree))
+    link("/opt/kafka/bin", "opt/bitnami/kafka/bin")?;
+
+    for dir in WRITABLE_DIRS {
+        std::fs::set_permissions(tree.join(dir), PermissionsExt::from_mode(0o1777))
+            .map_err(path_error(tree))?;
+    }
+    Ok(())
 }
 
 /// Adds the libraries that the executables load to an image's root directory.

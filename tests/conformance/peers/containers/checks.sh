@@ -19,9 +19,9 @@ eventually() {
 
 has_output() { [[ $("${@:2}" 2>&1) == *"$1"* ]]; }
 
-# Starts a file that was written for apache/kafka, and checks that its records survive the containers.
-apache_file() {
-  sed "s|image: apache/kafka:.*|image: $image|" "$here/$1" >compose.yaml
+# Starts a file that was written for another image, and checks that its records survive the containers.
+compose_file() {
+  sed "s|image: .*|image: $image|" "$here/$1" >compose.yaml
   for count in 1 2; do
     docker compose --project-name typical up --detach --quiet-pull
     [[ $(podman wait typical-init-1) == 0 ]]
@@ -30,8 +30,46 @@ apache_file() {
   done
 }
 
-check_apache_one_node() { apache_file apache-one-node.yaml localhost:9092; }
-check_apache_three_nodes() { apache_file apache-three-nodes.yaml localhost:29092; }
+check_apache_one_node() { compose_file apache-one-node.yaml localhost:9092; }
+check_apache_three_nodes() { compose_file apache-three-nodes.yaml localhost:29092; }
+check_zookeeper_one_broker() { compose_file zookeeper-one-broker.yaml localhost:9092; }
+
+# Only its neighbor's name shows that the second broker is not alone.
+check_zookeeper_two_brokers() {
+  podman network create brokers
+  local options=(--network brokers --env KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181)
+
+  podman run --detach --name kafka-0 "${options[@]}" --env KAFKA_CFG_BROKER_ID=0 $image
+  eventually has_output 'Kafka Server started' podman logs kafka-0
+
+  has_output 'kafka-0 exists too' \
+    timeout 120 podman run --name kafka-1 "${options[@]}" --env KAFKA_CFG_BROKER_ID=1 $image
+}
+
+# The volume of a broker that ran in ZooKeeper mode must stay as it is.
+check_zookeeper_data() {
+  mkdir -p volume/data/orders-0
+  printf 'version=0\nbroker.id=1\n' >volume/data/meta.properties
+  echo records >volume/data/orders-0/00000000000000000000.log
+  chown -R 1000 volume
+  cp -r volume before
+
+  has_output 'ZooKeeper mode wrote this directory' timeout 120 \
+    podman run --volume "$PWD/volume:/bitnami/kafka" --env KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181 $image
+  diff -r before volume
+}
+
+check_any_user() {
+  local volume
+  for volume in /var/lib/kafka/data /tmp/kraft-combined-logs /bitnami; do
+    podman run --detach --name kafka --publish 9092:9092 --user 54321:54321 --volume "${volume##*/}:$volume" $image
+    eventually has_output 'Kafka Server started' podman logs kafka
+    client localhost:9092 events 1
+    podman rm --force --time 120 kafka
+  done
+
+  has_output 'user: "54321"' timeout 120 podman run --volume bitnami:/bitnami $image
+}
 
 check_no_variables() {
   podman run --detach --name kafka --publish 9092:9092 $image
@@ -61,12 +99,55 @@ check_bitnami_volume() {
   has_output events podman exec kafka kafka-topics --list --bootstrap-server :9092
 }
 
+# Creates the keystore $1 with a certificate for localhost, and the truststore $2 that trusts it.
+create_stores() {
+  keytool -genkeypair -keyalg RSA -dname CN=localhost -ext SAN=dns:localhost -storetype JKS -keystore "$1" \
+    -storepass changeit -keypass changeit -ext BasicConstraints=ca:false
+  keytool -exportcert -keystore "$1" -storepass changeit |
+    keytool -importcert -noprompt -storetype JKS -keystore "$2" -storepass changeit
+}
+
+# Lists the topics with Bitnami's client config, as the user $2 with the password $3 and the login module $1.
+list_topics_as() {
+  local mechanism=PLAIN
+  [[ $1 != scram.* ]] || mechanism=SCRAM-SHA-512
+  {
+    podman exec kafka grep -v ^sasl /opt/bitnami/kafka/config/producer.properties
+    echo "sasl.mechanism=$mechanism"
+    echo "sasl.jaas.config=org.apache.kafka.common.security.$1 required username=\"$2\" password=\"$3\";"
+  } | podman exec --interactive kafka tee /tmp/client.properties >/dev/null
+  podman exec kafka kafka-topics.sh --bootstrap-server localhost:9092 --command-config /tmp/client.properties --list
+}
+
+# Bitnami's paths, its variables for users and certificates, and a dynamic quorum under the service's name.
+check_bitnami_security() {
+  mkdir certs init
+  create_stores certs/kafka.{key,trust}store.jks
+  echo 'echo the init script ran' >init/hello.sh
+  chmod -R a+rX certs init
+  podman network create brokers
+  podman run --detach --name kafka --network brokers --user 1001 \
+    --volume "$PWD/certs:/bitnami/kafka/config/certs:ro" --volume "$PWD/init:/docker-entrypoint-initdb.d" \
+    --env=KAFKA_CFG_{NODE_ID=0,PROCESS_ROLES=controller\,broker,CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=kafka:9093} \
+    --env=KAFKA_CFG_{LISTENERS=CLIENT://:9092\,CONTROLLER://:9093,ADVERTISED_LISTENERS=CLIENT://localhost:9092} \
+    --env=KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_SSL,CONTROLLER:SASL_PLAINTEXT \
+    --env=KAFKA_CLIENT_{USERS=alice\,bob,PASSWORDS=one\,two} --env=KAFKA_CERTIFICATE_PASSWORD=changeit \
+    --env=KAFKA_INTER_BROKER_{USER=broker,PASSWORD=three} --env=KAFKA_CONTROLLER_PASSWORD=four \
+    $image /opt/bitnami/scripts/kafka/{entrypoint,run}.sh
+  eventually has_output 'Kafka Server started' podman logs kafka
+  has_output 'the init script ran' podman logs kafka
+
+  podman exec kafka /opt/bitnami/kafka/bin/kafka-topics.sh --bootstrap-server localhost:9092 --create --topic events \
+    --command-config /opt/bitnami/kafka/config/producer.properties
+  has_output events list_topics_as plain.PlainLoginModule bob two
+  has_output events list_topics_as scram.ScramLoginModule bob two
+  has_output 'uthentication failed' list_topics_as plain.PlainLoginModule user bitnami
+  has_output 'uthentication failed' list_topics_as plain.PlainLoginModule controller_user four
+}
+
 check_tls_secrets() {
   mkdir secrets
-  keytool -genkeypair -keyalg RSA -dname CN=localhost -ext SAN=dns:localhost -storetype JKS -keystore secrets/node.jks \
-    -storepass changeit -keypass changeit -ext BasicConstraints=ca:false
-  keytool -exportcert -keystore secrets/node.jks -storepass changeit |
-    keytool -importcert -noprompt -storetype JKS -keystore secrets/trust.jks -storepass changeit
+  create_stores secrets/node.jks secrets/trust.jks
   echo changeit >secrets/password
   printf '%s\n' security.protocol=SSL ssl.truststore.{location=/etc/kafka/secrets/trust.jks,password=changeit} \
     >secrets/client.properties

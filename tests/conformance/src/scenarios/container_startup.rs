@@ -60,7 +60,8 @@ pub(super) fn variables_configure_and_format(
     let server = |more: &str| {
         let variables = format!(
             "KAFKA_LISTENERS=PLAINTEXT://{} KAFKA_LOG_DIRS=data KAFKA_NUM_PARTITIONS=3 KAFKA_CFG_LOG_RETENTION_HOURS=3 \
-             KAFKA_SSL_KEY_PASSWORD=hunter2 KAFKA_TYPO=hunter2 KAFKA_HEAP_OPTS=-Xmx1g KAFKA_PORT=tcp://10.0.0.1:1 {more}",
+             KAFKA_SSL_KEY_PASSWORD=hunter2 KAFKA_TYPO=hunter2 KAFKA_HEAP_OPTS=-Xmx1g KAFKA_PORT=tcp://10.0.0.1:1 \
+             KAFKA_INITIAL_SCRAM_CREDENTIALS=SCRAM-SHA-256=[name=alice,password=hunter2] {more}",
             cli.address
         );
         let mut command = with_variables(&cli.binary, &variables);
@@ -106,6 +107,7 @@ pub(super) fn variables_configure_and_format(
         &cli.run_for_stdout(&["cluster", "describe"])?,
         &[CLUSTER_ID],
     )?;
+    ensure_contains(&cli.run_for_stdout(&["user", "list"])?, &["alice"])?;
     cli.run_for_stdout(&["topic", "create", "kept"])?;
     node.terminate(CLIENT_DEADLINE)?;
     expect_failure(
@@ -366,6 +368,27 @@ impl ImageScripts {
     }
 }
 
+/// Checks that a node that names ZooKeeper stops if it is one of several brokers, or if Kafka has left data behind.
+fn refuses_zookeeper_clusters_and_data(image: &ImageScripts) -> Result<(), TestError> {
+    let start_with = |variable: &str| {
+        image.shell(&format!(
+            "KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 {variable} etc/kafka/docker/run"
+        ))
+    };
+
+    for variable in ["KAFKA_BROKER_ID=2", "KAFKA_DEFAULT_REPLICATION_FACTOR=3"] {
+        expect_failure(&mut start_with(variable), "uses KRaft")?;
+    }
+
+    let old_dir = image.root.join("old");
+    std::fs::create_dir(&old_dir).context(old_dir.display())?;
+    write(&old_dir.join("meta.properties"), "version=0\nbroker.id=1\n")?;
+    expect_failure(
+        &mut start_with("KAFKA_ZOOKEEPER_CONNECT=localhost:2181 KAFKA_LOG_DIRS=old"),
+        "ZooKeeper mode wrote this directory",
+    )
+}
+
 pub(super) fn image_scripts_run_kafka_tools(
     context: &ScenarioContext<'_>,
 ) -> Result<(), TestError> {
@@ -377,10 +400,7 @@ pub(super) fn image_scripts_run_kafka_tools(
              KAFKA_AUTHORIZER_CLASS_NAME=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
         ),
     )?;
-    expect_failure(
-        &mut image.shell("KAFKA_ZOOKEEPER_CONNECT=zookeeper:2181 etc/kafka/docker/run"),
-        "uses KRaft",
-    )?;
+    refuses_zookeeper_clusters_and_data(&image)?;
     let _node = start(context, &mut image.shell("exec etc/kafka/docker/run"))?;
     ensure(
         image

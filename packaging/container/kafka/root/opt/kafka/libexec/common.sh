@@ -15,8 +15,28 @@ setting() {
   printf '%s' "${!name:-${!bitnami:-}}"
 }
 
+# The variables of Bitnami's image that are not configs. Each can be replaced by NAME_FILE.
+bitnami_variables=(
+  KAFKA_CLIENT_{USERS,PASSWORDS,LISTENER_NAME,SASL_MECHANISM} KAFKA_{INTER_BROKER,CONTROLLER}_{USER,PASSWORD}
+  KAFKA_CERTIFICATE_PASSWORD KAFKA_TLS_{TYPE,CLIENT_AUTH,TRUSTSTORE_FILE}
+)
+
+# Returns whether the variables were written for Bitnami's image.
+is_bitnami() {
+  [[ -n ${!KAFKA_CFG_*}${!KAFKA_CLIENT_USERS*}${!KAFKA_CERTIFICATE_PASSWORD*}${KAFKA_ENABLE_KRAFT:-} ]]
+}
+
 # Unsets the variables that `write-config` has translated, so that the node does not report them as unknown.
 unset_image_variables() {
+  if is_bitnami; then
+    unset "${bitnami_variables[@]}" "${bitnami_variables[@]/%/_FILE}" KAFKA_ENABLE_KRAFT
+    unset $(compgen -v KAFKA_TLS_ | grep '_CLIENT_AUTH$')
+  fi
+  if [[ -z $(setting ADVERTISED_LISTENERS) && -n $(setting ADVERTISED_HOST_NAME) ]]; then
+    unset KAFKA_{,CFG_}ADVERTISED_{HOST_NAME,PORT}
+  fi
+  [[ $(setting BROKER_ID) != -1 ]] || unset KAFKA_{,CFG_}BROKER_ID
+
   unset KAFKA_SSL_{KEY,TRUST}STORE_{FILENAME,CREDENTIALS} KAFKA_SSL_KEY_CREDENTIALS
   unset KAFKA_ZOOKEEPER_CONNECT KAFKA_CFG_ZOOKEEPER_CONNECT
   if [[ ${KAFKA_OPTS:-} =~ ^[[:space:]]*-Djava\.security\.auth\.login\.config=[^[:space:]]+[[:space:]]*$ ]]; then

@@ -1,0 +1,3 @@
+#!/bin/bash
+# Starts the node. This is the command of Bitnami's image.
+exec /etc/confluent/docker/run "$@"
