@@ -5,6 +5,7 @@ mod book;
 mod builds;
 mod cargo;
 mod ci;
+mod claims;
 mod codegen;
 mod console_libraries;
 mod containers;
@@ -12,6 +13,7 @@ mod crate_cache;
 mod dependency_policy;
 mod external_tools;
 mod fuzz;
+mod kafka_release;
 mod kafka_tests;
 mod kubernetes;
 mod mutants;
@@ -39,19 +41,21 @@ usage: cargo xtask TASK [ARGUMENT..]
 
   every commit:     test, ci, tidy, libraries
   long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, rust-client, engines, object-stores,
-                    certificates, containers, kubernetes, mutants
-  comparisons:      diff, migration, kafka-tests, sql-diff, view-diff, view-tpch, bench, measurements
+                    certificates, containers, kubernetes, claims, mutants
+  comparisons:      diff, migration, kafka-tests, kafka-release, sql-diff, view-diff, view-tpch, bench,
+                    measurements
   other checks:     advisories, workflows
   generated files:  codegen, book, console-libraries
   packages, tools:  package, peers
 
 CONTRIBUTING.md describes each task.";
 
-const TASKS_WITHOUT_ARGUMENTS: [&str; 8] = [
+const TASKS_WITHOUT_ARGUMENTS: [&str; 9] = [
     "advisories",
     "book",
     "ci",
     "console-libraries",
+    "kafka-release",
     "kubernetes",
     "libraries",
     "peers",
@@ -115,10 +119,12 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "object-stores" => run_harness("conformance", &["--object-stores"]),
         "containers" => containers::run(root, args),
         "kubernetes" => kubernetes::run(root),
+        "claims" => claims::run(&steps, &words),
 
         "diff" => run_harness("conformance", &["--diff", DIFFERENCES_PAGE]),
         "migration" => run_harness("conformance", &MIGRATION_SCENARIO_FILTERS),
         "kafka-tests" => kafka_tests::run(&steps, &words),
+        "kafka-release" => kafka_release::run(root),
         "sql-diff" => sql_diff::run(root, SqlComparison::Queries, args),
         "view-diff" => sql_diff::run(root, SqlComparison::Views, args),
         "view-tpch" => sql_diff::run(root, SqlComparison::TpchViews, args),

@@ -59,7 +59,7 @@ const SIMULATIONS: [(&str, u64); 17] = [
     ("--swarm", 24),
 ];
 
-pub(super) static PARTS: [Part; 32] = [
+pub(super) static PARTS: [Part; 34] = [
     Part {
         name: "simulator",
         description: "every kind of simulation",
@@ -187,6 +187,20 @@ pub(super) static PARTS: [Part; 32] = [
                 "git diff --exit-code docs/book/differences.md".into(),
             ]
         },
+    },
+    Part {
+        name: "kafka-release",
+        description: "the message definitions and config defaults, against Kafka's jars",
+        build: Build::Own,
+        schedule: Schedule::Once,
+        commands: |_| vec!["cargo xtask kafka-release".into()],
+    },
+    Part {
+        name: "claims",
+        description: "10 MB records through replication, tiering and mirroring, and a load balancer",
+        build: Build::Shipped,
+        schedule: Schedule::Once,
+        commands: |_| vec!["cargo xtask claims".into()],
     },
     Part {
         name: "sql-diff",

@@ -64,7 +64,7 @@ const CONTAINER_PAGE: &str = "docker-compose.md";
 /// blocks on a fresh Debian system.
 const DEDICATED_HOST_BLOCK_TYPES: [&str; 3] = ["sh debian", "sh upgrade", "sh source"];
 /// The code block types in the guide that are only displayed and never run.
-const DISPLAY_ONLY_BLOCK_TYPES: [&str; 3] = ["text", "properties", "csharp"];
+const DISPLAY_ONLY_BLOCK_TYPES: [&str; 4] = ["text", "properties", "csharp", "haproxy"];
 
 /// Runs the guide's commands as a reader would, replacing the addresses in the pages with those of the test node.
 struct GuideRunner<'s> {
