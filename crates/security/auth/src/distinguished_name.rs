@@ -81,7 +81,7 @@ pub(crate) fn elliptic_curve_public_key(certificate: &[u8]) -> Option<Vec<u8>> {
         .then(|| info.subject_public_key.data.to_vec())
 }
 
-fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
+pub(crate) fn parse_certificate(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509CertificateParser::new()
         .with_deep_parse_extensions(false)
         .parse(der)

@@ -21,6 +21,8 @@ mod plain;
 mod sasl_exchange;
 mod scram;
 mod secret;
+#[cfg(feature = "certificates")]
+mod version_1_certificate;
 
 pub use delegation::TokenKey;
 #[cfg(feature = "certificates")]
@@ -44,3 +46,5 @@ pub use sasl_exchange::{
 };
 pub use scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 pub use secret::Secret;
+#[cfg(feature = "certificates")]
+pub use version_1_certificate::{PublicKey, Version1Certificate};

@@ -4,12 +4,14 @@
 //! Accepting certificates that are directly in the truststore matches Java. Many Kafka clusters rely on it: their nodes
 //! use self-signed certificates and add them to each other's truststores.
 
+use crate::version_1;
+use auth::Version1Certificate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
 
@@ -32,21 +34,30 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(end_entity)?;
-
         // As in Java, a certificate that is itself in the truststore needs no issuer. Many clusters rely on
         // this for self-signed certificates.
-        if !self.trusted_certificates.contains(end_entity) {
-            let algorithms = self.algorithms.all;
+        let needs_issuer = !self.trusted_certificates.contains(end_entity);
+
+        if let Some(certificate) = Version1Certificate::parse(end_entity) {
+            if needs_issuer {
+                version_1::verify_issuer(&certificate, &self.roots, &self.algorithms, now)?;
+            }
+            if self.verify_hostname {
+                version_1::verify_host(&certificate, server_name)?;
+            }
+            return Ok(ServerCertVerified::assertion());
+        }
+
+        let parsed = ParsedCertificate::try_from(end_entity)?;
+        if needs_issuer {
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 &self.roots,
                 intermediates,
                 now,
-                algorithms,
+                self.algorithms.all,
             )?;
         }
-
         if self.verify_hostname {
             verify_server_name(&parsed, server_name)?;
         }
@@ -80,8 +91,34 @@ impl ServerCertVerifier for ServerVerifier {
 /// Verifies a client's certificate on the listener side.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    pub(super) inner: Arc<dyn ClientCertVerifier>,
-    pub(super) truststore_certificates: Vec<CertificateDer<'static>>,
+    inner: Arc<dyn ClientCertVerifier>,
+    roots: Arc<RootCertStore>,
+    truststore_certificates: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    /// Whether a client without a certificate is rejected.
+    pub(super) is_mandatory: bool,
+}
+
+impl ClientVerifier {
+    /// Creates a verifier that requires a certificate. Fails if `roots` is empty.
+    pub(super) fn new(
+        roots: RootCertStore,
+        truststore_certificates: Vec<CertificateDer<'static>>,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<Self, VerifierBuilderError> {
+        let roots = Arc::new(roots);
+        let algorithms = provider.signature_verification_algorithms;
+        let inner =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider).build()?;
+
+        Ok(ClientVerifier {
+            inner,
+            roots,
+            truststore_certificates,
+            algorithms,
+            is_mandatory: true,
+        })
+    }
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -90,7 +127,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.inner.client_auth_mandatory()
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
@@ -106,6 +143,12 @@ impl ClientCertVerifier for ClientVerifier {
         if self.truststore_certificates.contains(end_entity) {
             return Ok(ClientCertVerified::assertion());
         }
+
+        if let Some(certificate) = Version1Certificate::parse(end_entity) {
+            version_1::verify_issuer(&certificate, &self.roots, &self.algorithms, now)?;
+            return Ok(ClientCertVerified::assertion());
+        }
+
         self.inner
             .verify_client_cert(end_entity, intermediates, now)
     }
@@ -116,8 +159,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner
-            .verify_tls12_signature(message, certificate, signature)
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -126,11 +168,36 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner
-            .verify_tls13_signature(message, certificate, signature)
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.inner.supported_verify_schemes()
+    }
+}
+
+/// Checks that the key of a `certificate` of any version has signed the TLS 1.2 handshake `message`.
+fn verify_tls12_signature(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signature: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    match Version1Certificate::parse(certificate) {
+        Some(parsed) => version_1::verify_tls12_signature(message, &parsed, signature, algorithms),
+        None => crypto::verify_tls12_signature(message, certificate, signature, algorithms),
+    }
+}
+
+/// Checks that the key of a `certificate` of any version has signed the TLS 1.3 handshake `message`.
+fn verify_tls13_signature(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signature: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    match Version1Certificate::parse(certificate) {
+        Some(parsed) => version_1::verify_tls13_signature(message, &parsed, signature, algorithms),
+        None => crypto::verify_tls13_signature(message, certificate, signature, algorithms),
     }
 }

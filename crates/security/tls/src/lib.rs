@@ -9,6 +9,7 @@ mod read_ahead;
 mod renewal;
 mod settings;
 mod store_files;
+mod version_1;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;

@@ -8,10 +8,9 @@ use crate::store_files::StoreFiles;
 use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::VerifierBuilderError;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
 use types::ConfigError;
 
 /// The reason why another node would not accept a certificate.
@@ -154,12 +153,8 @@ impl Certificates {
             return Ok(());
         }
 
-        let builder =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider);
-        let client_verifier = ClientVerifier {
-            inner: builder.build().map_err(PeerRejection::Truststore)?,
-            truststore_certificates: trusted.clone(),
-        };
+        let client_verifier = ClientVerifier::new(roots.clone(), trusted.clone(), provider)
+            .map_err(PeerRejection::Truststore)?;
         client_verifier
             .verify_client_cert(certificate, issuers, now)
             .map_err(PeerRejection::AsClient)?;

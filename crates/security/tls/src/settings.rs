@@ -2,14 +2,14 @@
 
 use super::cert_verification::{ClientVerifier, ServerVerifier};
 use super::store_files::StoreFiles;
-use auth::{KeyEntry, KeyStore, Secret, StoreKind};
+use auth::{KeyEntry, KeyStore, Secret, StoreKind, Version1Certificate};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite,
+    ClientConfig, InconsistentKeys, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite,
     SupportedProtocolVersion,
 };
 use std::path::{Path, PathBuf};
@@ -483,18 +483,17 @@ fn server_config_with_curves(
         .map_err(|error| error.to_string())?;
     let builder = match settings.client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
-        ClientAuth::Requested | ClientAuth::Required => {
-            builder.with_client_cert_verifier(Arc::new(client_verifier(settings, provider)?))
-        }
+        ClientAuth::Requested | ClientAuth::Required => builder
+            .with_client_cert_verifier(Arc::new(client_verifier(settings, Arc::clone(&provider))?)),
     };
 
     let (chain, key) = settings.load_certificates_and_key()?.ok_or(
         "TLS requires a certificate and its private key: set ssl.keystore.location (`thalweg security init` generates \
          them)",
     )?;
-    let mut config = builder
-        .with_single_cert(chain, key)
-        .map_err(|error| unusable_key_message(&error))?;
+    let identity =
+        certified_key(chain, key, &provider).map_err(|error| unusable_key_message(&error))?;
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
 
     // Choose the cipher suite by the order of `ssl.cipher.suites` rather than by the client's preference, as Java
     // servers do.
@@ -513,16 +512,10 @@ fn client_verifier(
          ssl.truststore.location",
     )?;
 
-    let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-    if settings.client_auth == ClientAuth::Requested {
-        builder = builder.allow_unauthenticated();
-    }
-
-    let inner = builder.build().map_err(|error| error.to_string())?;
-    Ok(ClientVerifier {
-        inner,
-        truststore_certificates,
-    })
+    let mut verifier = ClientVerifier::new(roots, truststore_certificates, provider)
+        .map_err(|error| error.to_string())?;
+    verifier.is_mandatory = settings.client_auth == ClientAuth::Required;
+    Ok(verifier)
 }
 
 /// Builds a client's rustls config.
@@ -539,7 +532,7 @@ pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig
         algorithms: provider.signature_verification_algorithms,
     };
 
-    let builder = ClientConfig::builder_with_provider(provider);
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder
         .with_protocol_versions(&settings.versions)
         .map_err(|error| error.to_string())?;
@@ -547,22 +540,38 @@ pub(super) fn build_client_config(settings: &TlsSettings) -> Result<ClientConfig
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
 
-    match settings.load_certificates_and_key()? {
-        Some((chain, key)) => Ok(builder
-            .with_client_auth_cert(chain, key)
-            .map_err(|error| unusable_key_message(&error))?),
-        None => Ok(builder.with_no_client_auth()),
+    let Some((chain, key)) = settings.load_certificates_and_key()? else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let identity =
+        certified_key(chain, key, &provider).map_err(|error| unusable_key_message(&error))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
+}
+
+/// Pairs a certificate chain with its private key. Fails if the key is unsupported or not that of the certificate.
+fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, rustls::Error> {
+    let Some(certificate) = chain
+        .first()
+        .and_then(|der| Version1Certificate::parse(der))
+    else {
+        return CertifiedKey::from_der(chain, key, provider);
+    };
+
+    let signing_key = provider.key_provider.load_private_key(key)?;
+    let public_key = signing_key.public_key().ok_or(InconsistentKeys::Unknown)?;
+    if public_key.as_ref() != certificate.public_key_info {
+        return Err(InconsistentKeys::KeyMismatch.into());
     }
+
+    Ok(CertifiedKey::new(chain, signing_key))
 }
 
 /// Formats the error for an unusable key and certificate.
 fn unusable_key_message(error: &rustls::Error) -> String {
-    // Give a specific message for X.509 version 1 certificates, because many Kafka guides generate them.
-    if format!("{error:?}").contains("UnsupportedCertVersion") {
-        return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without \
-            -extfile) are not supported: reissue the certificate with a subjectAltName"
-            .into();
-    }
     if error.to_string().contains("failed to parse private key") {
         return "ssl.keystore.location: the private key is unsupported or does not match its certificate: use an RSA \
             key with 2048 to 4096 bits, an EC key on P-256 or P-384, or an Ed25519 key"

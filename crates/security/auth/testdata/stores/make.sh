@@ -9,7 +9,6 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyou
   -subj '/CN=Test CA' -days 36500 2>/dev/null
 openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout "$work/node.key" -out "$work/node.csr" \
   -subj '/O=Thalweg/CN=node' 2>/dev/null
-# Without an extension, openssl creates a version 1 certificate, which rustls rejects.
 printf 'subjectAltName=DNS:localhost,IP:127.0.0.1\n' >"$work/extensions"
 openssl x509 -req -extfile "$work/extensions" -in "$work/node.csr" -CA ca.pem -CAkey "$work/ca.key" -CAcreateserial -CAserial "$work/serial" \
   -out "$work/node.crt" -days 36500 2>/dev/null

@@ -2,6 +2,7 @@
 
 mod kernel_tls;
 mod renewal;
+mod version_1;
 
 use super::files::{os_file, set_up_response, test_content};
 use super::*;
