@@ -3,6 +3,7 @@
 mod certificates;
 mod findings;
 mod mirrors;
+mod missing_brokers;
 mod partitions;
 mod problem;
 mod queries;
@@ -49,13 +50,13 @@ impl ClusterHealth {
     }
 }
 
-/// Checks the health of brokers, controllers and partitions. Leaves out advisory problems, which should not block an
-/// operation.
+/// Checks the health of brokers, controllers and partitions. Leaves out what should not block an operation: advisory
+/// problems, and a lack of brokers, which only a restart or a resize can fix.
 ///
 /// # Errors
 /// Fails if no broker responds.
 pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
-    let mut health = check_cluster(admin).await?;
+    let mut health = check_cluster(admin, Purpose::Precondition).await?;
     health
         .problems
         .retain(|problem| problem.severity != HealthSeverity::Advisory);
@@ -63,9 +64,18 @@ pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
     Ok(health)
 }
 
+/// What the result of a health check is used for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Deciding whether an operation, such as a restart, is safe.
+    Precondition,
+    /// Telling a user whether clients can use the cluster.
+    Report,
+}
+
 /// Checks the controllers, brokers and partitions. The problems are sorted by severity, and within one severity, those
 /// of nodes come first.
-async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
+async fn check_cluster(admin: &Admin, purpose: Purpose) -> Result<ClusterHealth, Error> {
     let cluster = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
 
@@ -91,6 +101,13 @@ async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
         problems.push(fenced_broker_problem(&node, probe));
     }
     problems.extend(unfenced_broker_problems(&facts));
+
+    if purpose == Purpose::Report {
+        let mut responsive: Vec<i32> = facts.serving.iter().copied().collect();
+        responsive.retain(|broker| !facts.unreachable.contains_key(broker));
+        problems
+            .extend(missing_brokers::diagnose(admin, &cluster.brokers, &responsive, &topics).await);
+    }
     problems.sort_by(|a, b| a.subject.cmp(&b.subject));
 
     for topic in &topics {
@@ -184,13 +201,16 @@ async fn stale_broker_problems(
         .collect()
 }
 
-/// Like [`check_health`], with advisory problems and those of mirrors. The latter often originate in another cluster,
-/// so they belong in a report, but should not block an operation such as resizing this one.
+/// Like [`check_health`], with advisory problems, a lack of brokers, and the problems of mirrors. The latter often
+/// originate in another cluster, so they belong in a report, but should not block an operation such as a resize.
 ///
 /// # Errors
 /// Fails if no broker responds.
 pub async fn check_health_with_mirrors(admin: &Admin) -> Result<ClusterHealth, Error> {
-    let (health, mirrors) = tokio::join!(check_cluster(admin), admin.describe_mirrors(None));
+    let (health, mirrors) = tokio::join!(
+        check_cluster(admin, Purpose::Report),
+        admin.describe_mirrors(None)
+    );
     let mut health = health?;
 
     let mirrors = match mirrors {

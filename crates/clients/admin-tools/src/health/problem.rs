@@ -6,7 +6,7 @@ use protocol::replica_status::ReplicaProgress;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealthSeverity {
     /// A partition has no leader or fails requests, a broker does not respond or has a full or stalled disk, or the
-    /// cluster has no active controller.
+    /// cluster has no active controller or too few brokers for its offsets topic.
     Outage,
     /// A partition has fewer in-sync replicas than `min.insync.replicas`, so it rejects writes with `acks=all`.
     UnderMinIsr,

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// The timeout for connecting to a broker, and for each request.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and disks.
 pub(super) async fn collect_facts(

@@ -135,3 +135,50 @@ async fn broker_that_only_other_nodes_can_reach_is_reported() {
     let admin = Admin::new(connect_client(&cluster).await);
     await_problem(&admin, "broker 2", "is not fenced, but does not respond").await;
 }
+
+#[tokio::test]
+async fn cluster_without_enough_brokers_for_groups_is_unhealthy_but_may_restart() {
+    let mut cluster = Cluster::start_with(
+        "health-groups",
+        1,
+        1,
+        &[("default.replication.factor", "2")],
+    );
+    cluster.wait_ready().await;
+    let admin = Admin::new(connect_client(&cluster).await);
+
+    let report = admin_tools::check_health_with_mirrors(&admin)
+        .await
+        .unwrap();
+    let subjects: Vec<&str> = report
+        .problems
+        .iter()
+        .map(|problem| problem.subject.as_str())
+        .collect();
+    assert_eq!(
+        subjects,
+        [
+            "offsets.topic.replication.factor",
+            "default.replication.factor"
+        ]
+    );
+    assert!(!report.is_healthy());
+    assert!(
+        admin_tools::check_health(&admin)
+            .await
+            .unwrap()
+            .is_healthy()
+    );
+
+    cluster.stop(1).await;
+    cluster.remove_configs("default.replication.factor");
+    cluster.add_configs(&[("offsets.topic.replication.factor", "1")]);
+    cluster.start_node(1);
+    cluster.wait_ready().await;
+
+    let admin = Admin::new(connect_client(&cluster).await);
+    let report = admin_tools::check_health_with_mirrors(&admin)
+        .await
+        .unwrap();
+    assert_eq!(report.problems, []);
+}

@@ -1,6 +1,6 @@
 //! Detects configs that are valid individually but conflict with each other.
 
-use crate::cmd::doctor::finding::{Finding, FindingSeverity};
+use crate::cmd::doctor::finding::Finding;
 use cli_common::output::{Failure, format_count};
 use client::{Admin, ConfigResource};
 use std::collections::BTreeMap;
@@ -221,34 +221,20 @@ struct ReplicationDefault {
     /// The internal topic that the config applies to. Once that topic exists, the config has no effect.
     topic: &'static str,
     used_for: &'static str,
-    severity: FindingSeverity,
 }
 
-/// Many clusters never use transactions or share groups, so those get only a warning.
-const REPLICATION_DEFAULTS: [ReplicationDefault; 4] = [
-    ReplicationDefault {
-        config: "default.replication.factor",
-        topic: "",
-        used_for: "topics with the default replication factor",
-        severity: FindingSeverity::Error,
-    },
-    ReplicationDefault {
-        config: "offsets.topic.replication.factor",
-        topic: "__consumer_offsets",
-        used_for: "groups",
-        severity: FindingSeverity::Error,
-    },
+/// Many clusters never use transactions or share groups, so those get only a warning. The health check covers the
+/// defaults that every client needs.
+const REPLICATION_DEFAULTS: [ReplicationDefault; 2] = [
     ReplicationDefault {
         config: "transaction.state.log.replication.factor",
         topic: "__transaction_state",
         used_for: "transactions",
-        severity: FindingSeverity::Warning,
     },
     ReplicationDefault {
         config: "share.coordinator.state.topic.replication.factor",
         topic: "__share_group_state",
         used_for: "share groups",
-        severity: FindingSeverity::Warning,
     },
 ];
 
@@ -271,10 +257,7 @@ fn check_broker_defaults(configs: &ConfigValues, brokers: usize, topics: &[&str]
         let cause =
             format!("{name} is {factor}, but the cluster has {cluster}: {used_for} cannot be used");
         let fix = format!("set {name}={brokers} in server.properties, or add brokers");
-        findings.push(Finding {
-            severity: default.severity,
-            ..Finding::error("broker configs", cause, fix)
-        });
+        findings.push(Finding::warning("broker configs", cause, fix));
     }
 
     findings
@@ -373,12 +356,12 @@ mod tests {
     #[test]
     fn replication_defaults_that_the_cluster_cannot_satisfy_are_reported() {
         let one_node = [
-            ("offsets.topic.replication.factor", "1"),
+            ("transaction.state.log.replication.factor", "1"),
             ("transaction.state.log.min.isr", "1"),
         ];
         assert_eq!(check_broker_defaults(&config_values(&one_node), 1, &[]), []);
         let kafkas = [
-            ("offsets.topic.replication.factor", "3"),
+            ("share.coordinator.state.topic.replication.factor", "3"),
             ("transaction.state.log.replication.factor", "3"),
         ];
         assert_eq!(
@@ -390,7 +373,7 @@ mod tests {
             check_broker_defaults(
                 &config_values(&kafkas),
                 1,
-                &["__consumer_offsets", "__transaction_state"]
+                &["__share_group_state", "__transaction_state"]
             ),
             []
         );

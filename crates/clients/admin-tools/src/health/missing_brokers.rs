@@ -1,0 +1,90 @@
+//! Detects a cluster that has too few brokers for the topics that clients create by using it.
+
+use super::problem::{HealthProblem, HealthSeverity};
+use super::queries::QUERY_TIMEOUT;
+use client::{Admin, BrokerNode, ConfigResource, TopicMetadata};
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// A broker config with the replication factor of topics that do not exist yet.
+struct ReplicationDefault {
+    config: &'static str,
+    severity: HealthSeverity,
+    /// What fails if the cluster has fewer brokers.
+    consequence: &'static str,
+}
+
+const OFFSETS_DEFAULT: ReplicationDefault = ReplicationDefault {
+    config: "offsets.topic.replication.factor",
+    severity: HealthSeverity::Outage,
+    consequence: "consumers cannot join groups or commit offsets",
+};
+
+const TOPIC_DEFAULT: ReplicationDefault = ReplicationDefault {
+    config: "default.replication.factor",
+    severity: HealthSeverity::Degraded,
+    consequence: "topics with the default replication factor cannot be created",
+};
+
+/// Reports the replication defaults that exceed the number of `brokers`. Fenced brokers count, because replicas can be
+/// assigned to them. Reports nothing if none of the `responsive` brokers describes its configs to this user.
+///
+/// One broker with a usable value clears a problem, so that a rolling restart that corrects the value can wait for a
+/// healthy cluster after each broker.
+pub(super) async fn diagnose(
+    admin: &Admin,
+    brokers: &[(BrokerNode, bool)],
+    responsive: &[i32],
+    topics: &[TopicMetadata],
+) -> Vec<HealthProblem> {
+    let mut unconfirmed = vec![&TOPIC_DEFAULT];
+    if !topics.iter().any(|topic| topic.name == OFFSETS_TOPIC) {
+        unconfirmed.push(&OFFSETS_DEFAULT);
+    }
+
+    let mut problems = Vec::new();
+    for broker in responsive {
+        let resource = ConfigResource::Broker(Some(*broker));
+        let query = tokio::time::timeout(QUERY_TIMEOUT, admin.describe_configs(&resource));
+        let Ok(Ok(entries)) = query.await else {
+            break;
+        };
+
+        problems.clear();
+        for default in std::mem::take(&mut unconfirmed) {
+            let entry = entries.iter().find(|entry| entry.name == default.config);
+            let value = entry.and_then(|entry| entry.value.as_deref());
+            if let Some(problem) = default.check(value, brokers.len()) {
+                problems.push(problem);
+                unconfirmed.push(default);
+            }
+        }
+
+        if problems.is_empty() {
+            break;
+        }
+    }
+
+    problems
+}
+
+impl ReplicationDefault {
+    /// Returns a problem if the config's `value` is a number above `brokers`.
+    fn check(&self, value: Option<&str>, brokers: usize) -> Option<HealthProblem> {
+        let replicas: usize = value?.parse().ok()?;
+        if replicas <= brokers {
+            return None;
+        }
+
+        let config = self.config;
+        let consequence = self.consequence;
+        Some(HealthProblem::new(
+            self.severity,
+            config,
+            format!("is {replicas}, but the number of brokers is {brokers}: {consequence}"),
+            format!(
+                "add brokers, or set {config}={brokers} in server.properties and restart the nodes"
+            ),
+        ))
+    }
+}
