@@ -12,7 +12,7 @@ pub use apis::request::schemas::{RecordSchemas, RecordValidator};
 pub use controller::PARTITION_CHANGES_PER_BATCH;
 pub use node::{
     NetworkMode, Node, NodeEnvironment, SequentialExecutor, ServiceHost, StartError,
-    SteppedConnection, SteppedNode, TieredStorageDeps,
+    SteppedConnection, SteppedNode, TieredStorageDeps, check_settings, check_storage,
 };
 pub use node_context::PeerConnections;
 pub use partition::partition::ReplicaDamage;

@@ -4,10 +4,12 @@ mod auto_balancing;
 mod background_requests;
 mod broker_liveness;
 mod build;
+mod connection_limits;
 mod dirs;
 mod disk_reports;
 mod disk_stalls;
 pub(crate) mod environment;
+mod group_availability;
 mod heartbeat;
 mod housekeeping;
 mod interval;
@@ -18,6 +20,7 @@ mod on_demand_threads;
 mod pending_listeners;
 mod service_host;
 mod start_error;
+mod startup_checks;
 mod state;
 mod stepped_node;
 mod stop_signal;
@@ -56,6 +59,7 @@ pub use environment::{NetworkMode, NodeEnvironment, SequentialExecutor, TieredSt
 use node_context::lifecycle_stage;
 pub use service_host::ServiceHost;
 pub use start_error::StartError;
+pub use startup_checks::{check_settings, check_storage};
 pub use stepped_node::{SteppedConnection, SteppedNode};
 
 /// How long a stopping node waits for in-flight responses.
@@ -138,6 +142,12 @@ impl Node {
         // The quorum's only voter was registered and unfenced while it was built.
         if !is_cluster {
             node.broker.context.ready.store(true, Ordering::Release);
+
+            if let Some(reason) =
+                group_availability::groups_unavailable_reason(&node.broker.context)
+            {
+                tracing::warn!("{reason}");
+            }
         }
 
         let context = &node.broker.context;

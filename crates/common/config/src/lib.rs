@@ -14,6 +14,7 @@ mod dynamic_only;
 mod group;
 mod group_bounds;
 pub mod group_keys;
+mod ineffective;
 mod insecure_listeners;
 mod key;
 pub mod keys;
@@ -52,6 +53,7 @@ pub use describe::{
 };
 pub use descriptions::documentation;
 pub use group::DLQ_AUTHOR_CONFIG;
+pub use ineffective::{IneffectiveSetting, TopicLayout, ineffective_settings};
 pub use key::{DynamicKey, Key, Scalar, Text};
 pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{

@@ -73,12 +73,17 @@ pub struct Listener {
     pub(crate) forwarding_secret: Option<Secret>,
 }
 
-impl Listener {
-    /// Binds to `HOST:PORT`, or with TLS to `https://HOST:PORT`. An empty host means all interfaces.
-    ///
-    /// # Errors
-    /// See [`ListenError`].
-    pub fn open(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
+/// An address that a listener's options allow it to bind.
+struct BindTarget {
+    resolved: Vec<SocketAddr>,
+    tls: Option<Arc<TlsServer>>,
+    /// Whether only this machine can connect.
+    is_local: bool,
+}
+
+impl BindTarget {
+    /// Resolves `address`. Fails if it needs a certificate or authentication that `options` lacks.
+    fn resolve(address: &str, options: &ListenerOptions) -> Result<BindTarget, ListenError> {
         let (scheme, authority) = address.split_once("://").unwrap_or(("http", address));
         let tls = match (scheme, &options.tls) {
             ("http", _) => None,
@@ -93,6 +98,34 @@ impl Listener {
         if !is_local && !options.has_authentication && !options.allow_unauthenticated_remote {
             return Err(ListenError::Unauthenticated(address.to_owned()));
         }
+
+        Ok(BindTarget {
+            resolved,
+            tls,
+            is_local,
+        })
+    }
+}
+
+impl Listener {
+    /// Checks what [`Listener::open`] checks before it binds the port.
+    ///
+    /// # Errors
+    /// See [`ListenError`].
+    pub fn check(address: &str, options: &ListenerOptions) -> Result<(), ListenError> {
+        BindTarget::resolve(address, options).map(drop)
+    }
+
+    /// Binds to `HOST:PORT`, or with TLS to `https://HOST:PORT`. An empty host means all interfaces.
+    ///
+    /// # Errors
+    /// See [`ListenError`].
+    pub fn open(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
+        let BindTarget {
+            resolved,
+            tls,
+            is_local,
+        } = BindTarget::resolve(address, options)?;
 
         let listener = TcpListener::bind(resolved.as_slice())
             .and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()))

@@ -47,10 +47,10 @@ struct EnabledAuditLog {
 }
 
 impl AuditLog {
-    /// Creates the audit log from the node's config.
+    /// Creates the audit log from the node's config, without touching its file.
     ///
     /// # Errors
-    /// Fails if the file cannot be written, or if no authorizer is configured.
+    /// Fails if no authorizer is configured.
     pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let path = config.text(keys::THALWEG_AUDIT_LOG).unwrap_or_default();
         if path.is_empty() {
@@ -76,12 +76,22 @@ impl AuditLog {
             state: Mutex::default(),
         };
 
-        // Writing nothing creates the file, so that an unwritable path fails at startup.
+        Ok(Self(Some(audit)))
+    }
+
+    /// Creates the file if the log is enabled, so that an unwritable path fails at startup.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn create_file(&self) -> Result<(), ConfigError> {
+        let Self(Some(audit)) = self else {
+            return Ok(());
+        };
+
+        let path = audit.path.display();
         audit
             .write(&[])
-            .map_err(|error| format!("failed to write the audit log {path}: {error}"))?;
-
-        Ok(Self(Some(audit)))
+            .map_err(|error| format!("failed to write the audit log {path}: {error}").into())
     }
 
     /// Records an authorization decision.

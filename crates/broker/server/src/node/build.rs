@@ -1,6 +1,7 @@
 //! Assembles a node: quorum, partitions, coordinators, listeners and the broker's registration.
 
 mod coordinators;
+mod ineffective_settings;
 mod metadata_subscriber;
 mod sockets;
 mod state_change_log;
@@ -10,13 +11,14 @@ use crate::node::build::coordinators::CoordinatorParts;
 use crate::node::environment::{NetworkMode, NodeEnvironment};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, RegistrationRequests};
 use crate::node::start_error::StartError;
+use crate::node::startup_checks::{LoadedSettings, bind_error, resolve_bind_address};
 use apis::Broker;
 use apis::api::service::ConnectionMetrics;
 use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
 use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::sample_history::SampleHistory;
-use config::{Endpoint, Listener, NodeConfig, keys};
+use config::{Listener, NodeConfig, keys};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress, SharedLogDir};
 use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
@@ -33,7 +35,7 @@ use raft_runtime::{ControllerClient, ControllerConnections, MetadataQuorum, Quor
 use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::ReplicaFetcherManager;
 use std::borrow::Cow;
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -130,19 +132,16 @@ fn propagate_dir_failures(handles: &[LogDirHandle], partitions: &Arc<PartitionRe
     }
 }
 
-/// Sets up client authentication and tiered storage.
-fn init_auth_and_tiering(
-    config: &Arc<NodeConfig>,
+/// Sets up tiered storage, if it is enabled.
+fn open_tiered_storage(
+    config: &NodeConfig,
     environment: &NodeEnvironment,
-) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), ConfigError> {
+) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
     let object_store = environment
         .tiered_storage
         .as_ref()
         .map(|tiering| Arc::clone(&tiering.object_store));
-    Ok((
-        Authentication::new(config)?,
-        RemoteLogManager::open(config, object_store)?,
-    ))
+    RemoteLogManager::open(config, object_store)
 }
 
 /// Creates the node's subsystems in dependency order, and registers the node if it is the quorum's only voter.
@@ -235,21 +234,21 @@ impl Subsystems {
         let partition_rng = SeededRng::new(rng.next_u64());
         let partitions = build_partitions(config, environment, progress, dirs, partition_rng);
 
-        let (authentication, remote_log_manager) =
-            init_auth_and_tiering(config, environment).map_err(invalid)?;
+        let settings = LoadedSettings::load(config, clock).map_err(invalid)?;
+        settings
+            .authorization
+            .audit
+            .create_file()
+            .map_err(invalid)?;
+        let authentication = Arc::clone(&settings.authentication);
+
+        let remote_log_manager = open_tiered_storage(config, environment).map_err(invalid)?;
         let peers = peer_connections(config, environment, &authentication);
         let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
         let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
 
-        let policies = MetadataDerivedSettings::new(
-            config,
-            clock,
-            &peers,
-            &replicas,
-            &authentication,
-            &metrics,
-        )
-        .map_err(invalid)?;
+        let policies =
+            MetadataDerivedSettings::new(config, clock, &peers, &replicas, settings, &metrics);
         let subscriber = new_metadata_subscriber(
             config,
             environment,
@@ -580,15 +579,10 @@ fn bind_listeners(
         options.response_memory = Arc::clone(&reply_memory);
         options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
 
-        let endpoint = &listener.bind_endpoint;
+        let resolved = resolve_bind_address(listener)?;
         let (socket, address) =
-            bind_listener_socket(endpoint, network, options).map_err(|source| {
-                StartError::Bind {
-                    listener: listener.name.clone(),
-                    address: format!("{}:{}", endpoint.host, endpoint.port),
-                    source,
-                }
-            })?;
+            bind_listener_socket(resolved, listener.bind_endpoint.port, network, options)
+                .map_err(|source| bind_error(listener, source))?;
 
         addresses.push((listener.clone(), address));
         sockets.extend(socket);
@@ -618,36 +612,26 @@ fn configure_from_node(
     options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
 }
 
-/// Opens a listener's socket, if sockets are in use, and returns its address.
+/// Opens a listener's socket, if sockets are in use, and returns its address. Without a `resolved` address, the socket
+/// is bound to `port` on all interfaces.
 fn bind_listener_socket(
-    bind: &Endpoint,
+    resolved: Option<SocketAddr>,
+    port: u16,
     network: NetworkMode,
     options: ListenerOptions,
 ) -> std::io::Result<(Option<network::Listener>, SocketAddr)> {
-    let is_wildcard = bind.host.is_empty();
+    if network == NetworkMode::Frames {
+        let wildcard = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
+        return Ok((None, resolved.unwrap_or(wildcard)));
+    }
 
-    let socket = match network {
-        NetworkMode::Frames if is_wildcard => {
-            return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into()));
-        }
-        NetworkMode::Frames => return Ok((None, resolve_bind_address(bind)?)),
-        NetworkMode::Sockets if is_wildcard => {
-            network::Listener::bind_wildcard_without_listening(bind.port, options)?
-        }
-        NetworkMode::Sockets => {
-            network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?
-        }
+    let socket = match resolved {
+        Some(address) => network::Listener::bind_without_listening(address, options)?,
+        None => network::Listener::bind_wildcard_without_listening(port, options)?,
     };
 
     let address = socket.local_addr()?;
     Ok((Some(socket), address))
-}
-
-fn resolve_bind_address(bind: &Endpoint) -> std::io::Result<SocketAddr> {
-    let mut addresses = (bind.host.as_str(), bind.port).to_socket_addrs()?;
-    addresses
-        .next()
-        .ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
 }
 
 fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {

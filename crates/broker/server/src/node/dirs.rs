@@ -6,7 +6,8 @@ use config::{NodeConfig, keys};
 use log_dirs::LogDirHandle;
 use partition::{FoundPartitionDir, FoundPartitionDirs, LeftoverFutureLog};
 use partition_log::{
-    DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAheadLog,
+    Disk, DiskError, LogDir, LogDirState, LogError, MetaProperties, OffsetCheckpoint, PartitionDir,
+    WriteAheadLog,
 };
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,10 +40,7 @@ impl LockedLogDirs {
         environment: &NodeEnvironment,
         rng: &mut SeededRng,
     ) -> Result<LockedLogDirs, StartError> {
-        let mut paths = config.log_dirs.clone();
-        if !paths.contains(&config.metadata_log_dir) {
-            paths.push(config.metadata_log_dir.clone());
-        }
+        let paths = all_paths(config);
 
         let mut opened = Vec::new();
         for path in &paths {
@@ -212,14 +210,59 @@ impl LockedLogDirs {
     }
 }
 
+/// Returns the directories in `log.dirs`, followed by the metadata log directory if it is a separate one.
+fn all_paths(config: &NodeConfig) -> Vec<PathBuf> {
+    let mut paths = config.log_dirs.clone();
+    if !paths.contains(&config.metadata_log_dir) {
+        paths.push(config.metadata_log_dir.clone());
+    }
+    paths
+}
+
+/// Runs those checks of [`LockedLogDirs::open`] that need only each directory's `meta.properties`. Also fails for a
+/// directory that cannot be read, which the node would take offline.
+pub(super) fn check_without_locking(
+    config: &NodeConfig,
+    disk: &dyn Disk,
+) -> Result<(), StartError> {
+    let mut loaded = Vec::new();
+    for path in all_paths(config) {
+        let Some(meta) = MetaProperties::load(disk, &path)? else {
+            return Err(LogError::NotFormatted(path).into());
+        };
+        loaded.push((path, meta));
+    }
+
+    let identities: Vec<_> = loaded
+        .iter()
+        .map(|(path, meta)| (path.as_path(), meta))
+        .collect();
+    check_identities(config, &identities).map(drop)
+}
+
+/// Checks that the directories are distinct, and belong to this node and to one cluster. Returns its ID.
+fn check_identities(
+    config: &NodeConfig,
+    dirs: &[(&Path, &MetaProperties)],
+) -> Result<String, StartError> {
+    let cluster_id = cluster_id(config, dirs)?;
+    check_unique_dir_ids(dirs)?;
+    Ok(cluster_id)
+}
+
 /// Checks the log directories that could be opened, each by itself and against the others. Returns their cluster ID.
 fn check_log_dirs(
     config: &NodeConfig,
     environment: &NodeEnvironment,
     opened: &[Result<(LogDir, LogDirState), DiskError>],
 ) -> Result<String, StartError> {
-    let cluster_id = cluster_id(config, opened.iter().flatten().map(|(dir, _)| dir))?;
-    check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
+    let identities: Vec<_> = opened
+        .iter()
+        .flatten()
+        .map(|(dir, _)| (dir.path(), dir.meta()))
+        .collect();
+    let cluster_id = check_identities(config, &identities)?;
+
     check_no_duplicate_partitions(opened.iter().flatten())?;
     check_message_formats(environment, opened.iter().flatten())?;
     Ok(cluster_id)
@@ -285,19 +328,19 @@ fn live_partitions(state: &LogDirState) -> impl Iterator<Item = &TopicPartition>
 
 /// Fails if two log directories have the same ID, since the metadata could not tell them apart. This happens if one was
 /// copied or mounted twice.
-fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), StartError> {
+fn check_unique_dir_ids(dirs: &[(&Path, &MetaProperties)]) -> Result<(), StartError> {
     let mut seen: BTreeMap<Uuid, &Path> = BTreeMap::new();
-    for dir in dirs {
-        let Some(id) = dir.meta().directory_id else {
+    for &(path, meta) in dirs {
+        let Some(id) = meta.directory_id else {
             continue;
         };
 
-        if let Some(other) = seen.insert(id, dir.path()) {
+        if let Some(other) = seen.insert(id, path) {
             let reason = format!(
                 "{} and {} have the same directory.id, {id}: one meta.properties is a copy of the other. Remove the \
                  directory.id line in the newly added directory, which then gets its own ID",
                 other.display(),
-                dir.path().display()
+                path.display()
             );
             return Err(StartError::Configuration(reason));
         }
@@ -457,14 +500,13 @@ fn previous_broker_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) ->
 }
 
 /// Returns the cluster ID, checking that all directories belong to the same cluster and to this node.
-fn cluster_id<'d>(
+fn cluster_id(
     config: &NodeConfig,
-    dirs: impl Iterator<Item = &'d LogDir>,
+    dirs: &[(&Path, &MetaProperties)],
 ) -> Result<String, StartError> {
     let mut cluster_id = String::new();
-    for dir in dirs {
-        let path = dir.path().display();
-        let meta = dir.meta();
+    for (path, meta) in dirs {
+        let path = path.display();
 
         if meta.node_id != config.node_id {
             let reason = format!(

@@ -6,8 +6,11 @@
 //! | `/metrics` | never |
 //! | `/healthz` | a log directory is offline |
 //! | `/healthz/services` | a service process is down |
-//! | `/readyz` | the node does not serve clients |
-//! | `/readyz/in-sync` | as `/readyz`, or the node is missing from an ISR or, as a controller, from the voters |
+//! | `/readyz` | the node does not serve clients, or the cluster has too few brokers to create the offsets topic |
+//! | `/readyz/in-sync` | the node does not serve clients, or is missing from an ISR or, as a controller, the voters |
+//!
+//! `/readyz/in-sync` never waits for another broker to start, because an orchestrator may start that broker only after
+//! this one is ready.
 //!
 //! `/healthz` lists a failed service process but does not return 503 for it, because that must not get the broker
 //! restarted.
@@ -15,6 +18,7 @@
 //! The listener has its own thread and starts before the broker, because crash recovery can take a long time.
 
 use super::metrics_scrape;
+use crate::node::group_availability::groups_unavailable_reason;
 use crate::node::start_error::StartError;
 use apis::Broker;
 use axum::Router;
@@ -55,6 +59,23 @@ pub(super) fn start_metrics_listener(
         return Ok(None);
     }
 
+    let listener = Listener::open(address, &listener_options()).map_err(listen_error)?;
+    let serve = move |listener| http_server::serve(listener, router(node));
+    let service = RunningService::start("observation", listener.allowing_any_host(), serve)
+        .map_err(StartError::Threads)?;
+    Ok(Some(service))
+}
+
+/// Checks `address` as [`start_metrics_listener`] does, without binding it.
+pub(super) fn check_address(address: &str) -> Result<(), StartError> {
+    if address.is_empty() {
+        return Ok(());
+    }
+
+    Listener::check(address, &listener_options()).map_err(listen_error)
+}
+
+fn listener_options() -> ListenerOptions {
     let limits = ListenerLimits {
         connections: CONNECTIONS_MAX,
         max_connections_per_address: MAX_CONNECTIONS_PER_IP,
@@ -62,13 +83,15 @@ pub(super) fn start_metrics_listener(
     };
     // Allow unauthenticated connections from other machines. The listener does not need to check this itself, because
     // config validation has already checked which ports other machines can reach.
-    let options = ListenerOptions {
+    ListenerOptions {
         allow_unauthenticated_remote: true,
         limits,
         ..ListenerOptions::default()
-    };
+    }
+}
 
-    let listener = Listener::open(address, &options).map_err(|error| match error {
+fn listen_error(error: ListenError) -> StartError {
+    match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {
             StartError::Bind {
                 listener: "thalweg.metrics.listen".into(),
@@ -77,12 +100,7 @@ pub(super) fn start_metrics_listener(
             }
         }
         error => StartError::Configuration(format!("thalweg.metrics.listen: {error}")),
-    })?;
-
-    let serve = move |listener| http_server::serve(listener, router(node));
-    let service = RunningService::start("observation", listener.allowing_any_host(), serve)
-        .map_err(StartError::Threads)?;
-    Ok(Some(service))
+    }
 }
 
 impl MonitoredNode {
@@ -187,8 +205,10 @@ fn health_report(problem: Option<&str>, services: &[ServiceStatus]) -> Response 
 }
 
 async fn readiness(State(node): State<Arc<MonitoredNode>>) -> Result<Response, Response> {
-    node.ready_broker()?;
-    Ok(Response::text(200, "ready"))
+    match groups_unavailable_reason(&node.ready_broker()?.context) {
+        Some(reason) => Err(Response::text(503, &reason)),
+        None => Ok(Response::text(200, "ready")),
+    }
 }
 
 async fn in_sync_readiness(State(node): State<Arc<MonitoredNode>>) -> Result<Response, Response> {

@@ -853,6 +853,7 @@ async fn readyz_and_metrics_report_recovery_progress() {
         &["/d1"],
         &[
             ("thalweg.metrics.listen", &free.to_string()),
+            ("offsets.topic.replication.factor", "1"),
             ("num.recovery.threads.per.data.dir", "1"),
         ],
     );

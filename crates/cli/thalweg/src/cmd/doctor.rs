@@ -2,6 +2,7 @@
 
 mod configs;
 mod finding;
+mod ineffective_settings;
 mod machine;
 mod object_store;
 mod reachability;
@@ -15,6 +16,7 @@ use cli_common::progress::Progress;
 use cli_common::style::Style;
 use cli_common::time::now_ms;
 use client::{Admin, Client};
+use config::NodeConfig;
 use finding::{Finding, FindingSeverity, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
 use serde_json::json;
 use std::path::PathBuf;
@@ -26,8 +28,8 @@ const MAX_CLOCK_SKEW_MS: i64 = 1_000;
 #[derive(Args)]
 #[command(after_help = examples!("thalweg doctor", "thalweg doctor -c server.properties"))]
 pub(crate) struct DoctorArgs {
-    /// Also check the configs, log directories, disks and object store of the local node that this server.properties
-    /// describes
+    /// Also run a node's startup checks on this server.properties, check its disks and object store, and report the
+    /// settings that are not in effect
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -37,11 +39,16 @@ pub(crate) struct DoctorArgs {
 /// Runs all checks. Fails if any finds an error; warnings alone do not fail the command.
 pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
     let progress = Progress::spinner("checking");
-    let config = command.config.as_deref();
     let connection = &command.connection;
 
-    let mut findings = machine::check_machine(config)?;
-    findings.extend(object_store::check_from_this_machine(config).await?);
+    let mut findings = Vec::new();
+    let mut config = None;
+    if let Some(path) = &command.config {
+        config = machine::check_machine(path, &mut findings)?;
+        if let Some(config) = &config {
+            findings.extend(object_store::check_from_this_machine(path, config).await);
+        }
+    }
 
     let bootstrap = connection.bootstrap_servers()?;
     let security = connection.client_security()?;
@@ -53,7 +60,7 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
         .iter()
         .any(|finding| finding.subject.starts_with("address "));
     match connection.connect().await {
-        Ok(client) => findings.extend(check_cluster(&client, &bootstrap).await?),
+        Ok(client) => findings.extend(check_cluster(&client, &bootstrap, config.as_deref()).await?),
         // Do not report this error, because `findings` already lists the addresses that are unreachable.
         Err(Failure::Message(reason)) if has_unreachable_address => {
             tracing::debug!(reason, "skipping the cluster checks");
@@ -66,8 +73,12 @@ pub(crate) async fn run(command: DoctorArgs) -> Result<(), Failure> {
 }
 
 /// Checks the advertised addresses, health, clocks, disks, object stores and configs of a cluster. Stops with a warning
-/// after the addresses if the user may not describe the cluster.
-async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failure> {
+/// after the addresses if the user may not describe the cluster. `config` is that of the local node, if any.
+async fn check_cluster(
+    client: &Client,
+    bootstrap: &str,
+    config: Option<&NodeConfig>,
+) -> Result<Vec<Finding>, Failure> {
     let admin = Admin::new(client.clone());
     let security = &client.options().channel.security;
     let mut findings =
@@ -103,6 +114,12 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
     }
 
     findings.extend(configs::check_configs(&admin).await?);
+    if let Some(config) = config
+        && are_brokers_reachable
+    {
+        findings.extend(ineffective_settings::check(&admin, config).await?);
+    }
+
     Ok(findings)
 }
 

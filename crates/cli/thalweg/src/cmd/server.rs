@@ -96,16 +96,15 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
     disable_core_dumps();
 
     let environment = Environment::read()?;
-    let mut properties = match &command.config {
-        Some(path) => load_properties(path)?,
-        None => default_config(&environment),
-    };
-    let has_variables = apply_environment(&environment, &mut properties);
-    apply_options(command, &mut properties)?;
-    fit_to_memory_limit(&mut properties);
-
-    let source = describe_config_source(command, has_variables);
-    let config = open_listeners::check_or_bind_to_loopback(&properties, &source)?;
+    let StartupConfig {
+        config,
+        has_variables,
+    } = StartupConfig::load(
+        command.config.as_deref(),
+        &environment,
+        |properties| apply_options(command, properties),
+        &|warning| tracing::warn!("{warning}"),
+    )?;
     format_at_startup(&config, &environment, default_cluster_id(command))?;
     if has_variables {
         open_listeners::warn_if_open(&config);
@@ -126,6 +125,39 @@ pub(crate) fn run(command: &ServerArgs) -> Result<(), Failure> {
         }
     };
     serve_with_hook(node, on_ready, || drop(children))
+}
+
+/// The configuration with which a node starts.
+pub(crate) struct StartupConfig {
+    pub(crate) config: NodeConfig,
+    /// Whether an environment variable has set a config.
+    has_variables: bool,
+}
+
+impl StartupConfig {
+    /// Reads `file`, applies `environment` and then `apply_options`, and validates the result. `thalweg doctor` shares
+    /// this with the node, so it must change nothing.
+    pub(crate) fn load(
+        file: Option<&Path>,
+        environment: &Environment,
+        apply_options: impl FnOnce(&mut Properties) -> Result<(), Failure>,
+        warn: &dyn Fn(&str),
+    ) -> Result<StartupConfig, Failure> {
+        let mut properties = match file {
+            Some(path) => load_properties(path)?,
+            None => default_config(environment),
+        };
+        let has_variables = apply_environment(environment, &mut properties, warn);
+        apply_options(&mut properties)?;
+        fit_to_memory_limit(&mut properties);
+
+        let source = describe_config_source(file, has_variables);
+        let config = open_listeners::check_or_bind_to_loopback(&properties, &source, warn)?;
+        Ok(StartupConfig {
+            config,
+            has_variables,
+        })
+    }
 }
 
 /// Applies the command-line options that set configs. A later one overrides an earlier one.
@@ -158,8 +190,8 @@ fn apply_options(command: &ServerArgs, properties: &mut Properties) -> Result<()
 }
 
 /// Names the origin of the configuration, for error messages.
-fn describe_config_source(command: &ServerArgs, has_variables: bool) -> String {
-    let source = match &command.config {
+fn describe_config_source(file: Option<&Path>, has_variables: bool) -> String {
+    let source = match file {
         Some(path) => path.display().to_string(),
         None => "the configuration".to_owned(),
     };
@@ -201,10 +233,14 @@ fn default_config(environment: &Environment) -> Properties {
 }
 
 /// Applies the `KAFKA_*` variables and logs their names. Returns whether any variable set a config.
-fn apply_environment(environment: &Environment, properties: &mut Properties) -> bool {
+fn apply_environment(
+    environment: &Environment,
+    properties: &mut Properties,
+    warn: &dyn Fn(&str),
+) -> bool {
     const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
-    let applied = environment.apply(properties, |warning| tracing::warn!("{warning}"));
+    let applied = environment.apply(properties, warn);
     if !applied.is_empty() {
         tracing::info!(
             variables = applied.join(","),

@@ -17,7 +17,7 @@ use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{OutputArgs, OutputFormat};
 use cli_common::output::Failure;
-pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup};
+pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup, would_format_at_startup};
 pub(crate) use format::cluster::{format_cluster, format_joining_node};
 pub(crate) use format::{
     format_empty, format_with_cluster_id, load_meta_properties, new_cluster_id,

@@ -1,13 +1,15 @@
 //! The components that apply metadata changes, and the order in which they are notified.
 
+use super::ineffective_settings::IneffectiveSettingsLog;
 use super::state_change_log::StateChangeLog;
 use crate::node::build::coordinators::CoordinatorParts;
+use crate::node::connection_limits::connection_limits;
 use crate::node::environment::NodeEnvironment;
+use crate::node::startup_checks::LoadedSettings;
 use apis::authentication::Authentication;
 use apis::request::authorization::Authorization;
 use apis::request::broker_watches::BrokerWatches;
 use apis::request::recently_fenced::RecentlyFencedBrokers;
-use apis::request::throttle;
 use apis::request::throttle::ClientQuotaManager;
 use config::{NodeConfig, keys};
 use coordinator_runtime::coordinators::{
@@ -15,17 +17,15 @@ use coordinator_runtime::coordinators::{
 };
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use metadata::{MetadataChanges, MetadataImage};
-use network::{ConnectionQuotas, QuotaLimits};
+use network::ConnectionQuotas;
 use node_context::TOPIC_CONFIGS;
 use node_context::{DynamicConfig, PeerConnections};
 use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
 use replica_fetcher::ReplicaFetcherManager;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use telemetry::Metrics;
-use types::{Clock, ConfigError, NodeId};
+use types::{Clock, NodeId};
 
 /// If one metadata change opens at least this many partitions, free memory is returned to the operating system
 /// afterward. Opening that many partitions uses a lot of temporary memory.
@@ -51,11 +51,10 @@ impl MetadataDerivedSettings {
         clock: &Arc<dyn Clock>,
         peers: &PeerConnections,
         replicas: &Arc<ReplicaFetcherManager>,
-        authentication: &Arc<Authentication>,
+        settings: LoadedSettings,
         metrics: &Arc<Metrics>,
-    ) -> Result<MetadataDerivedSettings, ConfigError> {
-        let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
-        let authorization = Arc::new(Authorization::new(config, clock)?);
+    ) -> MetadataDerivedSettings {
+        let quotas = ConnectionQuotas::new(settings.connection_limits);
         let throttle = Arc::new(ClientQuotaManager::new(config));
 
         let recently_fenced = Arc::new(RecentlyFencedBrokers::new(
@@ -69,16 +68,16 @@ impl MetadataDerivedSettings {
             Arc::clone(clock),
         ));
 
-        Ok(MetadataDerivedSettings {
+        MetadataDerivedSettings {
             quotas,
-            authorization,
+            authorization: settings.authorization,
             throttle,
             recently_fenced,
             broker_watches,
             replicas: Arc::clone(replicas),
-            authentication: Arc::clone(authentication),
+            authentication: settings.authentication,
             metrics: Arc::clone(metrics),
-        })
+        }
     }
 
     /// Applies a metadata change, or the entire image at startup.
@@ -176,6 +175,7 @@ pub(super) fn new_metadata_subscriber(
         share_states: Arc::clone(&coordinators.share_states),
         share_partitions: Arc::clone(&coordinators.share_partitions),
         state_changes: StateChangeLog::new(config),
+        ineffective_settings: IneffectiveSettingsLog::default(),
         is_first: true,
         dirs_per_step: environment.partition_dirs_per_step.get(),
         release_memory: environment.release_memory,
@@ -192,6 +192,7 @@ struct MetadataSubscriber {
     share_states: Arc<ShareCoordinator>,
     share_partitions: Arc<SharePartitionManager>,
     state_changes: StateChangeLog,
+    ineffective_settings: IneffectiveSettingsLog,
     /// Whether no update has been applied yet.
     is_first: bool,
     dirs_per_step: usize,
@@ -215,6 +216,8 @@ impl MetadataListener for MetadataSubscriber {
     fn on_update(&mut self, image: &MetadataImage, changes: &MetadataChanges) {
         let is_first = std::mem::take(&mut self.is_first);
         self.state_changes.on_metadata_update(image, changes);
+        self.ineffective_settings
+            .on_metadata_update(&self.config, image, changes);
         self.policies
             .on_metadata_change(&self.config, image, changes, is_first);
 
@@ -252,78 +255,4 @@ impl MetadataListener for MetadataSubscriber {
             (self.release_memory)(true);
         }
     }
-}
-
-/// Returns the connection limits from the static and dynamic configs.
-fn connection_limits(
-    config: &NodeConfig,
-    image: &MetadataImage,
-) -> Result<QuotaLimits, ConfigError> {
-    let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
-    let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
-
-    let (per_ip_overrides, per_host_overrides) =
-        parse_connection_overrides(&value("max.connections.per.ip.overrides"))?;
-
-    let broker_hosts = image
-        .brokers()
-        .filter(|broker| broker.node().0 != config.node_id)
-        .filter_map(|broker| broker.endpoint(config.inter_broker_listener()))
-        .map(|(host, _)| host.to_owned())
-        .collect();
-
-    Ok(QuotaLimits {
-        broker_hosts,
-        connections_max: limit("max.connections"),
-        max_connections_per_ip: limit("max.connections.per.ip"),
-        per_ip_overrides,
-        per_host_overrides,
-        creation_rate_max: match limit("max.connection.creation.rate") {
-            rate if rate >= i32::MAX as usize => f64::INFINITY,
-            rate => rate as f64,
-        },
-        creation_rates: throttle::build_quota_table(image),
-        window: node_context::quota_window(
-            config,
-            keys::QUOTA_WINDOW_NUM,
-            keys::QUOTA_WINDOW_SIZE_SECONDS,
-        ),
-    })
-}
-
-/// The connection limits of IP addresses, and those of host names.
-type ConnectionOverrides = (BTreeMap<IpAddr, usize>, Vec<(String, usize)>);
-
-/// Parses the value of `max.connections.per.ip.overrides`.
-fn parse_connection_overrides(list: &str) -> Result<ConnectionOverrides, ConfigError> {
-    let mut per_ip_overrides = BTreeMap::new();
-    let mut per_host_overrides = Vec::new();
-
-    for entry in config::list_items(list) {
-        let Some((host, max)) = parse_connection_override(entry) else {
-            let message = format!(
-                "invalid entry `{entry}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT"
-            );
-            return Err(message.into());
-        };
-
-        if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
-            per_ip_overrides.insert(ip.to_canonical(), max);
-        } else {
-            per_host_overrides.push((host.to_owned(), max));
-        }
-    }
-
-    Ok((per_ip_overrides, per_host_overrides))
-}
-
-/// Parses an `ADDRESS:COUNT` entry of `max.connections.per.ip.overrides`.
-fn parse_connection_override(entry: &str) -> Option<(&str, usize)> {
-    let (host, count) = entry.rsplit_once(':')?;
-    if host.is_empty() {
-        return None;
-    }
-
-    let count: i64 = count.parse().ok()?;
-    Some((host, usize::try_from(count).ok()?))
 }

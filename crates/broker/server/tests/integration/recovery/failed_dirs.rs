@@ -404,8 +404,16 @@ fn healthz_and_metrics_report_log_dir_that_failed_at_startup() {
             .1,
         "offline log dirs: /d2\n"
     );
+
+    // This single node has the default replication factors, which must not keep more nodes from being started.
+    let (status, reason) =
+        http_get(metrics, "/readyz").expect("the metrics listener should respond");
+    assert!(
+        status.contains(" 503 ") && reason.contains("__consumer_offsets needs 3 brokers"),
+        "{status}: {reason}"
+    );
     assert_eq!(
-        http_get(metrics, "/readyz")
+        http_get(metrics, "/readyz/in-sync")
             .expect("the metrics listener should respond")
             .1,
         "ready\n"

@@ -1,69 +1,126 @@
 //! Checks of the local machine: resource limits, and the node that a `server.properties` describes.
 
 use crate::cmd::doctor::finding::{Finding, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
+use crate::cmd::environment::Environment;
+use crate::cmd::server::StartupConfig;
+use crate::cmd::server::child_processes::check_service_configs;
+use crate::cmd::storage::would_format_at_startup;
 use cli_common::output::Failure;
-use cli_common::properties::load_properties;
 use cli_common::time::now_ms;
-use config::NodeConfig;
+use config::{NodeConfig, keys};
 use network::{TlsServer, TlsSettings, expiry_warning};
 use rustix::process::Resource;
+use server::NodeEnvironment;
+use std::cell::RefCell;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 use types::Timestamp;
+
+const STARTUP_FIX: &str = "the node will not start until this is fixed. If only this user cannot read a file, run the \
+                           command as the user that runs the node";
 
 /// Minimum recommended file descriptor limit. A node needs one per connection, plus some for files.
 const MIN_OPEN_FILES: u64 = 10_000;
 
-/// Checks the node that `config` describes, and this machine's resource limits. Without `config`, checks nothing,
-/// because the machine may run only clients.
-pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
-    let Some(path) = config else {
-        return Ok(Vec::new());
-    };
-
+/// Checks this machine's resource limits and the node that the file at `path` describes, and adds to `findings`.
+/// Returns the node's configuration, or `None` if the file is invalid. Writes no file and binds no port.
+pub(super) fn check_machine(
+    path: &Path,
+    findings: &mut Vec<Finding>,
+) -> Result<Option<Arc<NodeConfig>>, Failure> {
     // Check the hard limit, because a node raises its soft limit on its own at startup.
     let limit = rustix::process::getrlimit(Resource::Nofile).maximum;
-    let mut findings: Vec<Finding> = limit.and_then(check_open_file_limit).into_iter().collect();
+    findings.extend(limit.and_then(check_open_file_limit));
 
-    findings.extend(check_config_file(path)?);
-    Ok(findings)
-}
-
-/// Checks a node's config file and, if that is valid, the certificates and log directories that it names.
-fn check_config_file(path: &Path) -> Result<Vec<Finding>, Failure> {
     let subject = path.display().to_string();
-    let startup = match network::resolve_placeholders(&load_properties(path)?) {
-        Ok(properties) => NodeConfig::from_properties(&properties),
-        Err(error) => Err(vec![error.to_string()]),
+    let environment = Environment::read()?;
+    let warnings = RefCell::new(Vec::new());
+    let warn = |warning: &str| {
+        let fix = "remove the setting, or ignore this warning";
+        warnings
+            .borrow_mut()
+            .push(Finding::warning(&subject, warning, fix));
     };
+    let loaded = StartupConfig::load(Some(path), &environment, |_| Ok(()), &warn);
+    findings.extend(warnings.into_inner());
 
-    let mut findings = Vec::new();
-    let startup = match startup {
-        Ok(startup) => startup,
-        Err(errors) => {
-            let fix = "fix this setting; the node will not start until it is valid";
-            for error in errors {
-                findings.push(Finding::error(&subject, error, fix));
-            }
-            return Ok(findings);
+    let config = match loaded {
+        Ok(startup) => Arc::new(startup.config),
+        Err(failure) => {
+            findings.push(Finding::error(
+                "configuration",
+                failure.into_message(),
+                STARTUP_FIX,
+            ));
+            return Ok(None);
         }
     };
 
-    let fix = "remove the line, or ignore this warning; the setting has no effect";
-    for warning in startup.warnings {
-        findings.push(Finding::warning(&subject, warning.0, fix));
+    for error in startup_errors(&config, &environment) {
+        findings.push(Finding::error(&subject, error, STARTUP_FIX));
     }
-    findings.extend(check_certificates(&startup.config));
+    findings.extend(check_certificates(&config));
+    findings.extend(check_audit_log(&config));
 
-    let mut dirs = startup.config.log_dirs;
-    dirs.push(startup.config.metadata_log_dir);
+    let mut dirs = config.log_dirs.clone();
+    dirs.push(config.metadata_log_dir.clone());
     dirs.sort();
     dirs.dedup();
     findings.extend(dirs.iter().filter_map(|dir| check_log_dir(dir)));
-    Ok(findings)
+
+    Ok(Some(config))
 }
 
-/// Warns about each TLS listener whose certificates cannot be loaded, or expire soon.
+/// Returns the errors of those steps of a node's startup that only read.
+fn startup_errors(config: &Arc<NodeConfig>, environment: &Environment) -> Vec<String> {
+    let machine = NodeEnvironment::real();
+    let mut errors = server::check_settings(config, &machine.clock);
+    let mut failures = Vec::new();
+
+    // The services load the node's security settings, and would repeat their errors.
+    if errors.is_empty() {
+        failures.extend(check_service_configs(config).err());
+    }
+
+    match would_format_at_startup(config, environment) {
+        Ok(true) => {}
+        Ok(false) => errors.extend(server::check_storage(config, machine.disk.as_ref()).err()),
+        Err(failure) => failures.push(failure),
+    }
+
+    let messages = errors.iter().map(ToString::to_string);
+    messages
+        .chain(failures.into_iter().map(Failure::into_message))
+        .collect()
+}
+
+/// Reports an audit log that the node could not create or append to.
+fn check_audit_log(config: &NodeConfig) -> Option<Finding> {
+    let configured = config.text(keys::THALWEG_AUDIT_LOG).unwrap_or_default();
+    if configured.is_empty() {
+        return None;
+    }
+
+    // The leading `.` gives a bare file name a parent. An absolute path replaces it.
+    let file = Path::new(".").join(configured);
+    let target = if file.exists() {
+        file.as_path()
+    } else {
+        file.parent()?
+    };
+    let writable = std::fs::metadata(target)
+        .and_then(|metadata| check_writable(target, &metadata).map_err(Into::into));
+
+    let cause = format!("not writable: {}", writable.err()?);
+    Some(Finding::error(
+        format!("audit log {configured}"),
+        cause,
+        STARTUP_FIX,
+    ))
+}
+
+/// Warns about each TLS listener whose certificates expire soon.
 fn check_certificates(config: &NodeConfig) -> Vec<Finding> {
     let mut findings = Vec::new();
 
@@ -79,17 +136,9 @@ fn check_certificates(config: &NodeConfig) -> Vec<Finding> {
                 .map(str::to_owned)
         };
 
-        let tls = match TlsSettings::from_configs(&value).and_then(TlsServer::new) {
-            Ok(tls) => tls,
-            Err(error) => {
-                let fix = "fix the file, or run this command as the user that runs the node";
-                findings.push(Finding::warning(
-                    subject,
-                    format!("not checked: {error}"),
-                    fix,
-                ));
-                continue;
-            }
+        // `startup_errors` reports the files that cannot be loaded.
+        let Ok(tls) = TlsSettings::from_configs(&value).and_then(TlsServer::new) else {
+            continue;
         };
 
         for (store, expires_at) in tls.certificate_expiries() {
@@ -170,8 +219,77 @@ fn is_writable_by_service_user(owner: u32, mode: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{check_machine, check_open_file_limit};
+    use super::{Finding, check_machine, check_open_file_limit};
+    use crate::cmd::doctor::finding::FindingSeverity;
+    use std::path::Path;
     use test_util::TempDir;
+
+    fn findings_for(file: &Path) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        check_machine(file, &mut findings).expect("the check should run");
+        findings
+    }
+
+    #[test]
+    fn startup_errors_are_found_without_writing_or_binding() {
+        let directory = TempDir::new("doctor-startup");
+        let data = directory.join("data");
+        std::fs::create_dir(&data).unwrap();
+        std::fs::write(
+            data.join("meta.properties"),
+            "version=1\nnode.id=1\ncluster.id=c\n",
+        )
+        .unwrap();
+
+        let running_node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = running_node.local_addr().unwrap();
+        let file = directory.join("server.properties");
+        let errors = |settings: &str| -> String {
+            let text = format!(
+                "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://{address},X://127.0.0.1:2\n\
+                 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,X:PLAINTEXT\nlog.dirs={}\n{settings}\n",
+                data.display()
+            );
+            std::fs::write(&file, text).unwrap();
+
+            let mut findings = findings_for(&file);
+            findings.retain(|finding| finding.severity == FindingSeverity::Error);
+            findings.into_iter().map(|finding| finding.cause).collect()
+        };
+
+        let authorizer =
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let audit = format!("{authorizer}\nthalweg.audit.log={}", data.display());
+        assert_eq!(errors(&format!("{audit}/audit.jsonl")), "");
+        assert_eq!(errors(&format!("thalweg.console.listen={address}")), "");
+
+        let protocol = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,X";
+        for (settings, expected) in [
+            (
+                format!("{protocol}:SSL\nssl.keystore.location=/absent"),
+                "/absent",
+            ),
+            (
+                format!("{protocol}:SASL_PLAINTEXT\nsasl.enabled.mechanisms=OAUTHBEARER"),
+                "jwks",
+            ),
+            (format!("{audit}/absent/audit.jsonl"), "not writable"),
+            (
+                "thalweg.console.listen=https://127.0.0.1:3".to_owned(),
+                "thalweg.console.listen",
+            ),
+            (
+                "thalweg.sql.postgres.listen=127.0.0.1:3".to_owned(),
+                "needs thalweg.sql.listen",
+            ),
+            ("node.id=2".to_owned(), "belongs to node 1"),
+        ] {
+            let found = errors(&settings);
+            assert!(found.contains(expected), "{settings}: {found}");
+        }
+
+        assert_eq!(std::fs::read_dir(&data).unwrap().count(), 1);
+    }
 
     #[test]
     fn low_open_file_limit_is_reported() {
@@ -201,7 +319,7 @@ mod tests {
         );
         std::fs::write(&file, text).unwrap();
 
-        let findings = check_machine(Some(&file)).unwrap();
+        let findings = findings_for(&file);
         let is_reported = findings
             .iter()
             .any(|finding| finding.cause.ends_with("keystore has expired"));
@@ -214,8 +332,7 @@ mod tests {
         let file = directory.join("server.properties");
         let about_dir = |text: &str| {
             std::fs::write(&file, text).expect("the file should be written");
-            let found = check_machine(Some(&file)).expect("the check should run");
-            found
+            findings_for(&file)
                 .into_iter()
                 .map(|finding| format!("{} {}", finding.subject, finding.cause))
                 .collect::<Vec<_>>()

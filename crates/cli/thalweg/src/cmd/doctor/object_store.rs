@@ -2,7 +2,6 @@
 
 use crate::cmd::doctor::finding::Finding;
 use cli_common::output::Failure;
-use cli_common::properties::load_properties;
 use cli_common::time::now_ms;
 use client::{Admin, Client};
 use config::NodeConfig;
@@ -84,27 +83,13 @@ async fn fetch_store_error(
 }
 
 /// Runs the store check with the settings of a `server.properties` file, if it enables tiered storage.
-pub(super) async fn check_from_this_machine(
-    config: Option<&Path>,
-) -> Result<Vec<Finding>, Failure> {
-    let Some(path) = config else {
-        return Ok(Vec::new());
-    };
-
-    // The machine checks report a file that is invalid.
-    let Ok(properties) = network::resolve_placeholders(&load_properties(path)?) else {
-        return Ok(Vec::new());
-    };
-    let Ok(startup) = NodeConfig::from_properties(&properties) else {
-        return Ok(Vec::new());
-    };
-
-    match &startup.config.tiered_storage {
-        Some(tiering) if startup.config.roles.broker => {
+pub(super) async fn check_from_this_machine(path: &Path, config: &NodeConfig) -> Vec<Finding> {
+    match &config.tiered_storage {
+        Some(tiering) if config.roles.broker => {
             let subject = format!("object store in {}", path.display());
-            Ok(check_store(&subject, &tiering.store).await)
+            check_store(&subject, &tiering.store).await
         }
-        _ => Ok(Vec::new()),
+        _ => Vec::new(),
     }
 }
 

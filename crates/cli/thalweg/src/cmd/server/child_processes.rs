@@ -115,6 +115,7 @@ pub(super) fn start_service_processes(
         // The services log in as the node. This error names the node's configs instead of those of a client.
         node.internal_client_config().map_err(Failure::msg)?;
     }
+    check_service_configs(&config)?;
 
     // Prepare the SQL server first, because the HTTP services' settings include its URL and secret.
     let mut http_settings = BTreeMap::new();
@@ -132,8 +133,6 @@ pub(super) fn start_service_processes(
 
     let mut specs = Vec::new();
     if has_http {
-        // Only validate the settings here, so that an invalid one fails the node's start and not the child's.
-        read_console_settings(&|name| config.value(name), &cluster_access(&host))?;
         http_settings.extend(console_settings(&config));
         specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, http_settings)?);
     }
@@ -147,6 +146,30 @@ pub(super) fn start_service_processes(
     Ok(supervisors)
 }
 
+/// Checks the settings of the enabled services, so that an invalid one fails the node's start and not a child's. Writes
+/// no file and binds no port, because `thalweg doctor` calls it too.
+pub(crate) fn check_service_configs(config: &NodeConfig) -> Result<(), Failure> {
+    // Nothing connects during these checks, so the listeners' addresses do not matter.
+    let access = cluster_access_at(config, &|_listener| "localhost:9092".to_owned());
+
+    if SQL_SERVER.is_enabled(config) {
+        if non_empty_config_value(config, "thalweg.sql.listen").is_none() {
+            return Err(Failure::msg(
+                "thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)",
+            ));
+        }
+        cli_common::sql::executable_path()?;
+        SQL_SERVER.check_ports(config, &access)?;
+    }
+
+    if HTTP_SERVICES.is_enabled(config) {
+        read_console_settings(&|name| config.value(name), &access)?;
+        HTTP_SERVICES.check_ports(config, &access)?;
+    }
+
+    Ok(())
+}
+
 /// Binds the SQL server's ports and advertises it. Adds its URL and forwarding secret to `http_settings`.
 fn prepare_sql_server(
     node: &Node,
@@ -155,12 +178,7 @@ fn prepare_sql_server(
     log: &LogOptions,
     http_settings: &mut BTreeMap<String, String>,
 ) -> Result<ProcessSpec, Failure> {
-    let Some(configured) = non_empty_config_value(config, "thalweg.sql.listen") else {
-        return Err(Failure::msg(
-            "thalweg.sql.postgres.listen (--postgres) needs thalweg.sql.listen (--sql)",
-        ));
-    };
-
+    let configured = config.value("thalweg.sql.listen").unwrap_or_default();
     let secret = network::random_hex();
     let settings = sql_settings(config, &secret)?;
     let executable = cli_common::sql::executable_path()?;
@@ -374,39 +392,30 @@ impl ChildProcessKind {
         })
     }
 
-    /// Binds each port of the process that has an address. Fails if users could not log in to the services.
+    /// Checks the address of each port without binding it. Fails if users could not log in to the services.
+    fn check_ports(&self, config: &NodeConfig, access: &ClusterAccess) -> Result<(), Failure> {
+        check_access(access)?;
+
+        for port_config in self.ports {
+            if let Some(address) = non_empty_config_value(config, port_config.config_name) {
+                let options = port_config.listener_options(config, access)?;
+                Listener::check(address, &options).map_err(|error| port_config.failure(&error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Binds each port of the process that has an address.
     fn bind(
         &self,
         config: &NodeConfig,
         access: &ClusterAccess,
     ) -> Result<Vec<(ServicePort, Listener)>, Failure> {
-        check_access(access)?;
-
-        let http = ListenerOptions {
-            tls: access.tls_server()?,
-            has_authentication: access.logins.is_some(),
-            allow_unauthenticated_remote: config.get(keys::THALWEG_INSECURE_LISTENERS),
-            ..ListenerOptions::default()
-        };
-
-        // The Postgres listener gets its own options, because that protocol negotiates TLS itself and authenticates
-        // with SCRAM.
-        let public_gate = LoginGate::new(ServicePort::Postgres, &access.auth_config()?, true);
-        let postgres = ListenerOptions {
-            has_authentication: public_gate.requires_login(),
-            protocol_protects_passwords: true,
-            allow_unauthenticated_remote: http.allow_unauthenticated_remote,
-            ..ListenerOptions::default()
-        };
-
         let mut listeners = Vec::new();
         for port_config in self.ports {
-            let options = match port_config.port {
-                ServicePort::Postgres => &postgres,
-                _ => &http,
-            };
             if let Some(address) = non_empty_config_value(config, port_config.config_name) {
-                listeners.push((port_config.port, port_config.bind(address, options)?));
+                let options = port_config.listener_options(config, access)?;
+                listeners.push((port_config.port, port_config.bind(address, &options)?));
             }
         }
         Ok(listeners)
@@ -414,15 +423,35 @@ impl ChildProcessKind {
 }
 
 impl PortConfig {
+    fn listener_options(
+        &self,
+        config: &NodeConfig,
+        access: &ClusterAccess,
+    ) -> Result<ListenerOptions, Failure> {
+        let allow_unauthenticated_remote = config.get(keys::THALWEG_INSECURE_LISTENERS);
+
+        // The Postgres protocol negotiates TLS itself and authenticates with SCRAM.
+        if self.port == ServicePort::Postgres {
+            let public_gate = LoginGate::new(ServicePort::Postgres, &access.auth_config()?, true);
+            return Ok(ListenerOptions {
+                has_authentication: public_gate.requires_login(),
+                protocol_protects_passwords: true,
+                allow_unauthenticated_remote,
+                ..ListenerOptions::default()
+            });
+        }
+
+        Ok(ListenerOptions {
+            tls: access.tls_server()?,
+            has_authentication: access.logins.is_some(),
+            allow_unauthenticated_remote,
+            ..ListenerOptions::default()
+        })
+    }
+
     /// Binds the port to `address`, and logs where it listens.
     fn bind(&self, address: &str, options: &ListenerOptions) -> Result<Listener, Failure> {
-        let name = self.config_name;
-        let listener = bind_with_retry(address, options).map_err(|error| match error {
-                ListenError::Unauthenticated(_) => Failure::msg(format!(
-                    "{name}: {error}. If only trusted machines can reach it, set thalweg.insecure.listeners=true"
-                )),
-                error => Failure::msg(format!("{name}: {error}")),
-            })?;
+        let listener = bind_with_retry(address, options).map_err(|error| self.failure(&error))?;
 
         let address = if self.port == ServicePort::Postgres {
             listener.address().to_string()
@@ -431,6 +460,16 @@ impl PortConfig {
         };
         tracing::info!(address, "{}", self.title);
         Ok(listener)
+    }
+
+    fn failure(&self, error: &ListenError) -> Failure {
+        let name = self.config_name;
+        match error {
+            ListenError::Unauthenticated(_) => Failure::msg(format!(
+                "{name}: {error}. If only trusted machines can reach it, set thalweg.insecure.listeners=true"
+            )),
+            _ => Failure::msg(format!("{name}: {error}")),
+        }
     }
 }
 
@@ -469,18 +508,22 @@ fn check_access(access: &ClusterAccess) -> Result<(), Failure> {
 /// Returns the settings that the node's services, such as the REST proxy, use to connect to the node. For their own
 /// requests, the services authenticate as a broker. To log in their users, they use a client listener.
 fn cluster_access(host: &ServiceHost) -> ClusterAccess {
-    let config = host.config();
-    let login_listener = find_login_listener(&config);
-    let logins = login_listener.map(|listener| login_settings(host, &config, listener));
-    let anonymous = anonymous_access(host, &config);
+    cluster_access_at(&host.config(), &|listener| host.listener_address(listener))
+}
 
-    let mut tls_candidates = login_listener.into_iter().chain(client_listeners(&config));
+/// Returns the settings of [`cluster_access`]. `address_of` returns the `HOST:PORT` of a listener, by its name.
+fn cluster_access_at(config: &NodeConfig, address_of: &dyn Fn(&str) -> String) -> ClusterAccess {
+    let login_listener = find_login_listener(config);
+    let logins = login_listener.map(|listener| login_settings(address_of, config, listener));
+    let anonymous = anonymous_access(address_of, config);
+
+    let mut tls_candidates = login_listener.into_iter().chain(client_listeners(config));
     let tls_listener = tls_candidates.find(|listener| listener.protocol.has_tls());
 
     let inter_broker = config.inter_broker_listener();
     let mechanism = config.listener_value(inter_broker, "sasl.mechanism.inter.broker.protocol");
     let service = KafkaEndpoint {
-        bootstrap: host.listener_address(inter_broker),
+        bootstrap: address_of(inter_broker),
         properties: config.security_properties(inter_broker, mechanism),
     };
 
@@ -537,14 +580,14 @@ fn forwardable_mechanisms(config: &NodeConfig, listener: &config::Listener) -> V
 
 /// Returns the endpoint and mechanisms with which the services log in their users on `listener`.
 fn login_settings(
-    host: &ServiceHost,
+    address_of: &dyn Fn(&str) -> String,
     config: &NodeConfig,
     listener: &config::Listener,
 ) -> LoginSettings {
     const SUBJECT_CLAIM_CONFIG: &str = "sasl.oauthbearer.sub.claim.name";
 
     let mut endpoint = KafkaEndpoint {
-        bootstrap: host.listener_address(&listener.name),
+        bootstrap: address_of(&listener.name),
         properties: config.security_properties(&listener.name, None),
     };
     // The services name an OAuth user by this claim, so they must use the same one as the listener.
@@ -566,13 +609,13 @@ fn login_settings(
 }
 
 /// Returns how the services treat users who do not log in, which depends on the node's PLAINTEXT listener.
-fn anonymous_access(host: &ServiceHost, config: &NodeConfig) -> AnonymousAccess {
+fn anonymous_access(address_of: &dyn Fn(&str) -> String, config: &NodeConfig) -> AnonymousAccess {
     let plaintext =
         client_listeners(config).find(|listener| listener.protocol == SecurityProtocol::Plaintext);
 
     match plaintext {
         Some(listener) if config.has_authorizer => {
-            AnonymousAccess::Listener(host.listener_address(&listener.name))
+            AnonymousAccess::Listener(address_of(&listener.name))
         }
         Some(_) => AnonymousAccess::Trusted,
         None => AnonymousAccess::Rejected,

@@ -12,8 +12,8 @@ use std::net::IpAddr;
 pub(super) fn check_or_bind_to_loopback(
     properties: &Properties,
     source: &str,
+    warn: &dyn Fn(&str),
 ) -> Result<NodeConfig, Failure> {
-    let warn = |warning: &str| tracing::warn!("{warning}");
     let failure = match check_config(properties, source, warn) {
         Ok(config) => return Ok(config),
         Err(failure) => failure,

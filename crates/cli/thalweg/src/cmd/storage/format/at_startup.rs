@@ -97,6 +97,23 @@ pub(crate) fn format_at_startup(
     Ok(())
 }
 
+/// Returns whether a node with a config file would format its log directories. Changes nothing.
+///
+/// # Errors
+///
+/// Fails if `CLUSTER_ID` is invalid or not that of the storage, or if a directory is neither empty nor formatted.
+pub(crate) fn would_format_at_startup(
+    config: &NodeConfig,
+    environment: &Environment,
+) -> Result<bool, Failure> {
+    let Some(cluster_id) = environment.cluster_id.as_deref() else {
+        return Ok(false);
+    };
+
+    check_cluster_id(cluster_id)?;
+    needs_format(&all_dirs(config), Some(cluster_id))
+}
+
 /// Returns whether all `dirs` are empty. Fails if one belongs to a cluster other than `cluster_id`.
 fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Failure> {
     let disk = RealDisk::new();
