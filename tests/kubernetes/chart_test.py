@@ -1,6 +1,7 @@
-"""chart_test.py THALWEG DIR: runs the Helm chart and the guide's Kubernetes page on a real cluster.
+"""chart_test.py THALWEG DIR [PART...]: runs the Helm chart and the guide's Kubernetes page on a real cluster.
 
-`cargo xtask kubernetes` starts it. The steps build on each other. DIR is replaced, and keeps the logs.
+`cargo xtask kubernetes` starts it. The parts in PARTS are independent, and all run by default. The steps of a part
+build on each other. DIR is replaced, and keeps the logs.
 """
 
 import base64
@@ -18,6 +19,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+import gitops
 from cluster import DEADLINE_SECONDS, NEW_CERTIFICATE, NODE_ADDRESS, ZONE, Cluster, apply, get, run, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -51,8 +53,8 @@ def upgrade(values, check=True):
     return run("helm", "upgrade", "thalweg", CHART, *options, check=check)
 
 
-def admin(*words, check=True):
-    return run("kubectl", "exec", "thalweg-1", "--", "thalweg", *words, check=check)
+def admin(*words, stdin=None, check=True):
+    return run("kubectl", "exec", "--stdin", "thalweg-0", "--", "thalweg", *words, stdin=stdin, check=check)
 
 
 def pods():
@@ -89,14 +91,29 @@ def identity():
     return [found["data"] for found in objects]
 
 
-def check_members(brokers, controllers):
+def check_members(brokers, controllers, first_controller=0):
     wait_until("the cluster is healthy", lambda: admin("cluster", "health", check=False).returncode == 0)
     described = json.loads(admin("cluster", "describe", "--output=json").stdout)
     assert described["cluster_id"] == get("configmap/thalweg-cluster-id")["data"]["cluster-id"], described
     racks = {broker["id"]: broker["rack"] for broker in described["brokers"]}
     assert racks == dict.fromkeys(range(brokers), ZONE), described
     quorum = json.loads(admin("cluster", "quorum", "--output=json").stdout)["replicas"]
-    assert sorted(one["node"] for one in quorum if one["role"] == "voter") == list(range(controllers)), quorum
+    voters = sorted(one["node"] for one in quorum if one["role"] == "voter")
+    assert voters == list(range(first_controller, first_controller + controllers)), quorum
+
+
+def min_isr(topic):
+    entry = admin("config", "get", f"--topic={topic}", "min.insync.replicas", "--output=json").stdout
+    return int(json.loads(entry)["value"])
+
+
+def delete_release():
+    """Deletes what a part has left, whether or not Helm installed it."""
+    run("helm", "uninstall", "thalweg", "--ignore-not-found", "--wait")
+
+    kinds = "all,persistentvolumeclaims,configmaps,secrets,poddisruptionbudgets,networkpolicies,serviceaccounts"
+    kinds += ",roles,rolebindings,clusterroles,clusterrolebindings"
+    run("kubectl", "delete", kinds, "--selector=app.kubernetes.io/instance=thalweg")
 
 
 def check_upgrade_fails(values, reason):
@@ -142,8 +159,6 @@ class Load:
 
 
 def install():
-    # The pods must meet the strictest Pod Security Standard.
-    run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
     guide("Install the chart")
     check_members(3, 3)
 
@@ -159,6 +174,12 @@ def connect_clients():
             assert "CERTIFICATE_REQUIRED" in str(error), error
     denied = run("thalweg", "topic", "create", "other", "--command-config=shop.properties", check=False)
     assert "AUTHORIZATION_FAILED" in denied.stderr, denied
+
+
+def declare_resources():
+    before = pod_ids()
+    guide("Declare topics, users, ACLs and quotas")
+    assert pod_ids() == before, "a declaration restarted a node"
 
 
 def change_configuration():
@@ -291,21 +312,35 @@ def reinstall_with_own_secrets():
     assert pod_ids() == before
 
 
-def validate_all_options():
-    # The definition accepts any ServiceMonitor, because the Prometheus Operator's own is not available.
+def define_monitoring_kind(kind):
+    """Defines a kind that accepts any object, because the Prometheus Operator's own definition is not available."""
+    plural = f"{kind.lower()}s"
+    name = f"{plural}.monitoring.coreos.com"
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     spec = {
         "group": "monitoring.coreos.com",
         "scope": "Namespaced",
-        "names": {"plural": "servicemonitors", "kind": "ServiceMonitor"},
+        "names": {"plural": plural, "kind": kind},
         "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
     }
-    name = "servicemonitors.monitoring.coreos.com"
-    kind = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
-    apply({**kind, "metadata": {"name": name}, "spec": spec})
+    header = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+
+    apply({**header, "metadata": {"name": name}, "spec": spec})
     run("kubectl", "wait", "--for=condition=Established", f"customresourcedefinition/{name}")
-    manifests = run("helm", "template", "other", CHART, "--values", ROOT / "tests/kubernetes/all-options.yaml").stdout
-    run("kubectl", "create", "--dry-run=server", "--validate=strict", "--filename=-", stdin=manifests)
+
+
+def validate_all_options():
+    define_monitoring_kind("ServiceMonitor")
+    define_monitoring_kind("PrometheusRule")
+    # The API server admits the pod of `helm test` only if these exist.
+    run("kubectl", "create", "serviceaccount", "kafka")
+    run("kubectl", "create", "priorityclass", "high", "--value=1000")
+
+    for dedicated in ["false", "true"]:
+        values = ["--values", ROOT / "tests/kubernetes/all-options.yaml"]
+        values += ["--set", f"dedicatedControllers.enabled={dedicated}"]
+        manifests = run("helm", "template", "other", CHART, *values).stdout
+        run("kubectl", "apply", "--dry-run=server", "--validate=strict", "--filename=-", stdin=manifests)
 
 
 def uninstall_and_install_one_node():
@@ -317,14 +352,105 @@ def uninstall_and_install_one_node():
     assert get("configmap/thalweg-cluster-id")["data"] != before
 
 
+def sync(**changes):
+    """Syncs a cluster of three nodes with the settings of a platform team, which `changes` override."""
+    restricted = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+    values = {
+        "image": {"repository": IMAGE},
+        "commonLabels": {"team": "data"},
+        "serviceAccount": {"name": "kafka"},
+        "networkPolicy": {"enabled": True},
+        "sidecars": [{"name": "agent", "image": "pause:1", "securityContext": restricted}],
+        "apply": {"declaration": {"version": 1, "topics": [{"name": "orders"}]}},
+    }
+    gitops.sync("thalweg", CHART, values | changes)
+
+
+def check_sync_fails(reason, **changes):
+    before = pod_ids(), get("configmap/thalweg")["data"]
+
+    try:
+        sync(**changes)
+        raise AssertionError(f"the sync to {changes} succeeded")
+    except gitops.HookFailed as failure:
+        assert reason in str(failure), failure
+
+    assert (pod_ids(), get("configmap/thalweg")["data"]) == before, "a failed sync changed the cluster"
+
+
+def sync_one_node_twice():
+    sync(replicas=1, controllers=1)
+    assert "orders" in admin("topic", "list").stdout, "the declaration was not applied"
+    admin("produce", "orders", "--transaction", stdin="first order")
+    before = identity(), get("secret/thalweg-tls")["data"], pod_ids()
+
+    sync(replicas=1, controllers=1)
+    assert (identity(), get("secret/thalweg-tls")["data"], pod_ids()) == before, "a sync without changes had an effect"
+
+
+def grow_to_three_nodes():
+    topics = ["orders", "__transaction_state"]
+    assert [min_isr(topic) for topic in topics] == [1, 1]
+    before = identity()
+
+    sync()
+    check_members(3, 3)
+    assert identity() == before
+    assert [min_isr(topic) for topic in topics] == [2, 2]
+
+    # A topic that still has one replica stays writable.
+    admin("produce", "orders", "--transaction", stdin="second order")
+    assert admin("consume", "orders").stdout.splitlines() == ["first order", "second order"]
+
+
+def reject_unsafe_values():
+    check_sync_fails("cannot change dedicatedControllers.enabled", dedicatedControllers={"enabled": True})
+    check_sync_fails("cannot change tls.subject", tls={"subject": "CN=other"})
+    check_sync_fails("it skips the drain", controllers=1, upgrade={"precondition": "none"})
+
+    run("kubectl", "delete", "secret/thalweg-ca")
+    check_sync_fails("Secret thalweg-ca does not exist")
+
+
+def install_dedicated_controllers():
+    guide("Run dedicated controllers")
+    check_members(3, 3, first_controller=1000)
+
+    admin("topic", "create", "orders")
+    admin("produce", "orders", stdin="first order")
+    assert min_isr("orders") == 2
+
+
+def remove_dedicated_controllers():
+    upgrade("controllers=1")
+    check_members(3, 1, first_controller=1000)
+    assert sorted(pods()) == [0, 1, 2, 1000]
+
+
+def reinstall_dedicated_controllers():
+    before = identity()
+    run("helm", "uninstall", "thalweg", "--wait")
+    wait_for_pods(0)
+
+    # The cluster ID's record decides where the controllers are, even without a release.
+    command = ["helm", "upgrade", "--install", "thalweg", CHART, "--wait", "--timeout=15m"]
+    command += ["--set", f"image.repository={IMAGE},controllers=1"]
+    assert run(*command, check=False).returncode != 0, "the brokers became controllers"
+    assert "cannot change dedicatedControllers.enabled" in run("kubectl", "logs", "job/thalweg-preflight").stdout
+
+    run(*command, "--set", "dedicatedControllers.enabled=true")
+    assert identity() == before
+    assert admin("consume", "orders").stdout == "first order\n"
+
+
 def step(action):
     started = time.monotonic()
     action()
     print(f"ok  {action.__name__} ({time.monotonic() - started:.0f} s)")
 
 
-def test():
-    for action in [validate_all_options, install, connect_clients]:
+def test_helm():
+    for action in [validate_all_options, install, connect_clients, declare_resources]:
         step(action)
     generated, load = identity(), Load()
     step(change_configuration)
@@ -340,10 +466,34 @@ def test():
     step(reinstall_with_own_secrets)
     load.verify()
     step(uninstall_and_install_one_node)
-    assert not SECTIONS, f"sections of the guide with commands that were not run: {list(SECTIONS)}"
 
 
-def main(thalweg, dir):
+def test_gitops():
+    for action in [sync_one_node_twice, grow_to_three_nodes, reject_unsafe_values]:
+        step(action)
+
+
+def test_dedicated_controllers():
+    for action in [install_dedicated_controllers, remove_dedicated_controllers, reinstall_dedicated_controllers]:
+        step(action)
+
+
+PARTS = {"gitops": test_gitops, "dedicated": test_dedicated_controllers, "helm": test_helm}
+
+
+def test(parts):
+    # The pods must meet the strictest Pod Security Standard.
+    run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
+
+    for part in parts or PARTS:
+        PARTS[part]()
+        delete_release()
+
+    if not parts:
+        assert not SECTIONS, f"sections of the guide with commands that were not run: {list(SECTIONS)}"
+
+
+def main(thalweg, dir, parts):
     shutil.rmtree(dir, ignore_errors=True)
     cluster = Cluster(dir)
     try:
@@ -354,7 +504,7 @@ def main(thalweg, dir):
         config = {"Entrypoint": ["/usr/bin/thalweg"], "User": "10001:10001", "Env": ["TMPDIR=/var/lib/thalweg"]}
         cluster.load_image(f"{IMAGE}:0.1.0", executables, config)
         run("helm", "package", ROOT / "packaging/helm/thalweg")
-        test()
+        test(parts)
     except BaseException:
         print(run("kubectl", "get", "pods,persistentvolumeclaims", check=False).stdout, f"logs are in {dir}/logs")
         raise
@@ -363,4 +513,4 @@ def main(thalweg, dir):
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]).absolute(), Path(sys.argv[2]).absolute())
+    main(Path(sys.argv[1]).absolute(), Path(sys.argv[2]).absolute(), sys.argv[3:])

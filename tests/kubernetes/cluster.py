@@ -19,7 +19,7 @@ import time
 NODE = "machine"
 NODE_ADDRESS = "10.200.0.1"
 ZONE = "zone-a"
-VOLUMES = 10
+VOLUMES = 20
 DEADLINE_SECONDS = 600
 POLL_SECONDS = 1
 NEW_CERTIFICATE = ["openssl", "req", "-nodes", "-newkey", "rsa:2048", "-x509", "-days", "2"]

@@ -8,10 +8,20 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes. Every node is a broker, and its ID is its pod's ordinal.
+# The number of brokers. A node's ID is its pod's ordinal.
 replicas: 3
-# How many of the first nodes are also controllers: 1, 3 or 5.
+# The number of controllers: 1, 3 or 5. Unless they are dedicated, the first brokers are also the controllers.
 controllers: 3
+
+dedicatedControllers:
+  # Runs the controllers in a second StatefulSet, with IDs from 1000. You cannot change this for an existing cluster.
+  enabled: false
+  # Each of these replaces the top-level value of the same name for the controllers, unless it is empty.
+  storage: {}
+  resources: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
 
 # Node configs with Kafka's names, such as `log.retention.hours: 24`. A change restarts the nodes one at a time.
 # A value can refer to a variable from `env` as ${env:NAME}, or to a file in an extra volume as ${dir:DIRECTORY:FILE}.
@@ -20,6 +30,9 @@ config: {}
 env: []
 extraVolumes: []
 extraVolumeMounts: []
+# More containers for every node's pod. The init containers run before the chart's own.
+sidecars: []
+initContainers: []
 
 # Kubernetes does not let you change these after the installation.
 storage:
@@ -33,10 +46,11 @@ resources:
   limits: {memory: 2Gi}
 
 tls:
-  # A Secret with the keys tls-combined.pem (private key and certificate) and ca.crt. Empty generates a CA and a
-  # certificate.
+  # A Secret with the keys tls-combined.pem (private key and certificate) and ca.crt. If it is empty, a hook
+  # generates a CA and a certificate.
   existingSecret: ""
-  # The subject of the certificate. The nodes authenticate to each other as this super user.
+  # The subject of the certificate. The nodes authenticate to each other as this super user. You cannot change it
+  # while the release is installed.
   subject: CN=thalweg-node
   # More DNS names or IP addresses for the generated certificate.
   extraNames: []
@@ -44,7 +58,7 @@ tls:
 auth:
   # The first SCRAM user, which is a super user.
   admin: admin
-  # A Secret with the key `password`. Empty generates a password.
+  # A Secret with the key `password`. If it is empty, a hook generates a password.
   existingSecret: ""
   # More user names that bypass the ACLs.
   superUsers: []
@@ -75,11 +89,53 @@ services:
   restProxy: false
   sql: false
 
+# Topics, users, ACLs and quotas that a hook creates or updates after each installation and upgrade. It deletes nothing.
+apply:
+  # The content of a file for `thalweg apply`, starting with `version: 1`.
+  declaration: {}
+  # The hook's environment variables, for the users' `passwordEnv`. Take them from Secrets.
+  env: []
+
 serviceMonitor:
   # Requires the Prometheus Operator.
   enabled: false
   interval: 30s
   labels: {}
+
+prometheusRule:
+  # Creates the alerts of packaging/monitoring/alerts.yml for this release. Requires serviceMonitor.enabled.
+  enabled: false
+  labels: {}
+  # Labels for every alert, for example to route them.
+  alertLabels: {}
+
+# Restricts incoming connections to the nodes. The release's own pods can reach every port, and anyone can reach the
+# external listener. `clients` and `metrics` are lists of NetworkPolicy peers, and an empty list admits nobody.
+networkPolicy:
+  enabled: false
+  # Who may connect to port 9092 and the services. The default is every pod in the release's namespace.
+  clients:
+    - podSelector: {}
+  # Who may read the metrics, which need no login. Add your Prometheus if it runs in another namespace.
+  metrics:
+    - podSelector: {}
+  # More ingress rules, for example for a sidecar's port.
+  extraIngress: []
+
+# The nodes' service account. The chart binds its roles to this account, even if you create it yourself.
+serviceAccount:
+  create: true
+  # Empty means the name of the brokers' StatefulSet.
+  name: ""
+  annotations: {}
+
+# The pods of the hooks and of `helm test`. Disable sidecar injection here, because a Job must exit.
+hooks:
+  podLabels: {}
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 512Mi}
 
 upgrade:
   # What the hook before an upgrade requires of the cluster:
@@ -96,7 +152,16 @@ spread:
   zones: preferred
 nodeSelector: {}
 tolerations: []
+# The chart adds the term for `spread.hosts` to your podAntiAffinity. The hooks use only nodeAffinity.
+affinity: {}
 priorityClassName: ""
+
+# Labels for all objects and pods, except volume claims. A change restarts the nodes.
+commonLabels: {}
+# Annotations for all objects that the chart renders.
+commonAnnotations: {}
+# Labels and annotations for the nodes' pods.
+podLabels: {}
 podAnnotations: {}
 podSecurityContext:
   runAsNonRoot: true
@@ -106,4 +171,5 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 terminationGracePeriodSeconds: 180
+# You cannot change this while the release is installed.
 clusterDomain: cluster.local

@@ -28,6 +28,8 @@ pub(super) fn build_chart(root: &Path, out: &Path, release: &Release) -> Result<
         "--create",
         "--format=gnu",
         "--sort=name",
+        // The chart links to the alert rules, which are outside its directory.
+        "--dereference",
         "--numeric-owner",
         "--owner=0",
         "--group=0",

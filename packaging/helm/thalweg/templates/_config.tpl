@@ -1,23 +1,56 @@
+{{/* The configs that depend on the number of brokers, as YAML, unless `config` overrides them. */}}
+{{- define "thalweg.replicationConfigs" -}}
+{{- $replicas := min 3 .Values.replicas -}}
+{{- $minIsr := eq $replicas 3 | ternary 2 1 -}}
+{{- $defaults := dict
+  "default.replication.factor" $replicas
+  "offsets.topic.replication.factor" $replicas
+  "transaction.state.log.replication.factor" $replicas
+  "share.coordinator.state.topic.replication.factor" $replicas
+  "min.insync.replicas" $minIsr
+  "transaction.state.log.min.isr" $minIsr
+  "share.coordinator.state.topic.min.isr" $minIsr
+-}}
+{{- range $key, $default := $defaults }}
+{{ $key }}: {{ dig $key $default $.Values.config | toJson }}
+{{- end }}
+{{- end }}
+
 {{/* A node's server.properties. Takes a list of the root context and the node's ID. */}}
 {{- define "thalweg.nodeConfig" -}}
-{{- $root := first . }}{{ $id := last . }}{{ $values := $root.Values -}}
-{{- $name := include "thalweg.name" $root }}{{ $domain := include "thalweg.nodeDomain" $root -}}
-{{- $host := printf "%s-%d.%s" $name $id $domain -}}
-{{- $isController := lt $id (int $values.controllers) -}}
+{{- $root := first . -}}
+{{- $id := last . | int -}}
+{{- $values := $root.Values -}}
+{{- $domain := include "thalweg.nodeDomain" $root -}}
 
-{{- $listeners := list "CLIENT://:9092" "INTERNAL://:9094" -}}
-{{- $advertised := list (printf "CLIENT://%s:9092" $host) (printf "INTERNAL://%s:9094" $host) -}}
-{{- if $isController -}}
+{{- $pools := include "thalweg.pools" $root | fromYaml -}}
+{{- $controllerPool := $pools.controller | default $pools.broker -}}
+{{- $firstController := int $controllerPool.firstId -}}
+{{- $controllerIds := untilStep $firstController (add $firstController $values.controllers | int) 1 -}}
+{{- $isBroker := lt $id (int $values.replicas) -}}
+{{- $host := printf "%s-%d.%s" ($isBroker | ternary $pools.broker $controllerPool).name $id $domain -}}
+
+{{- $roles := list -}}
+{{- $listeners := list -}}
+{{- $advertised := list -}}
+{{- if $isBroker -}}
+  {{- $roles = append $roles "broker" -}}
+  {{- $listeners = list "CLIENT://:9092" "INTERNAL://:9094" -}}
+  {{- $advertised = list (printf "CLIENT://%s:9092" $host) (printf "INTERNAL://%s:9094" $host) -}}
+{{- end -}}
+{{- if has $id $controllerIds -}}
+  {{- $roles = append $roles "controller" -}}
   {{- $listeners = append $listeners "CONTROLLER://:9093" -}}
   {{- $advertised = append $advertised (printf "CONTROLLER://%s:9093" $host) -}}
 {{- end -}}
-{{- if ne $values.external.type "None" -}}
+{{- if and $isBroker (ne $values.external.type "None") -}}
   {{- $listeners = append $listeners "EXTERNAL://:9095" -}}
   {{- $advertised = append $advertised (printf "EXTERNAL://%s" (include "thalweg.externalAddress" .)) -}}
 {{- end -}}
+
 {{- $controllers := list -}}
-{{- range until (int $values.controllers) -}}
-  {{- $controllers = append $controllers (printf "%s-%d.%s:9093" $name . $domain) -}}
+{{- range $controllerIds -}}
+  {{- $controllers = append $controllers (printf "%s-%d.%s:9093" $controllerPool.name . $domain) -}}
 {{- end -}}
 {{- $superUsers := concat (list $values.tls.subject $values.auth.admin) $values.auth.superUsers -}}
 
@@ -32,16 +65,14 @@
      exists. Only the metrics port, which the kubelet and Prometheus must reach, requires no authentication. */}}
 {{- $fixed := dict
   "node.id" $id
-  "process.roles" ($isController | ternary "broker,controller" "broker")
+  "process.roles" (join "," $roles)
   "log.dirs" "/var/lib/thalweg/data"
   "listeners" (join "," $listeners)
   "advertised.listeners" (join "," $advertised)
   "listener.security.protocol.map" "CLIENT:SASL_SSL,EXTERNAL:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL"
-  "inter.broker.listener.name" "INTERNAL"
   "controller.listener.names" "CONTROLLER"
   "controller.quorum.bootstrap.servers" (join "," $controllers)
   "controller.quorum.auto.join.enable" true
-  "listener.name.internal.ssl.client.auth" "required"
   "listener.name.controller.ssl.client.auth" "required"
   "ssl.allow.san.changes" true
   "ssl.keystore.type" "PEM"
@@ -57,7 +88,6 @@
   "thalweg.metrics.listen" ":9404"
   "thalweg.insecure.metrics" true
 -}}
-{{- if $values.rack.enabled }}{{ $_ := set $fixed "broker.rack" "${dir:/run/thalweg:rack}" }}{{ end -}}
 {{- $serviceConfigs := dict
   "console" "thalweg.console.listen"
   "registry" "thalweg.schema.registry.listen"
@@ -65,32 +95,38 @@
   "sql" "thalweg.sql.listen"
   "postgres" "thalweg.sql.postgres.listen"
 -}}
-{{- range $service, $port := include "thalweg.servicePorts" $root | fromYaml -}}
-  {{- $_ := set $fixed (get $serviceConfigs $service) (printf "%s:%v" (eq $service "postgres" | ternary "" "https://") $port) -}}
+{{- if $isBroker -}}
+  {{- $_ := set $fixed "inter.broker.listener.name" "INTERNAL" -}}
+  {{- $_ := set $fixed "listener.name.internal.ssl.client.auth" "required" -}}
+  {{- if $values.rack.enabled }}{{ $_ := set $fixed "broker.rack" "${dir:/run/thalweg:rack}" }}{{ end -}}
+  {{- range $service, $port := include "thalweg.servicePorts" $root | fromYaml -}}
+    {{- $scheme := eq $service "postgres" | ternary "" "https://" -}}
+    {{- $_ := set $fixed (get $serviceConfigs $service) (printf "%s:%v" $scheme $port) -}}
+  {{- end -}}
 {{- end -}}
 
-{{- $replicas := min 3 $values.replicas }}{{ $minIsr := eq $replicas 3 | ternary 2 1 -}}
 {{- $configs := dict
-  "default.replication.factor" $replicas
-  "offsets.topic.replication.factor" $replicas
-  "transaction.state.log.replication.factor" $replicas
-  "share.coordinator.state.topic.replication.factor" $replicas
-  "min.insync.replicas" $minIsr
-  "transaction.state.log.min.isr" $minIsr
-  "share.coordinator.state.topic.min.isr" $minIsr
   "sasl.enabled.mechanisms" "SCRAM-SHA-512,SCRAM-SHA-256"
   "config.providers.env.param.allowlist.pattern" (join "|" $variables)
   "config.providers.dir.param.allowed.paths" (join "," $directories)
 -}}
-{{- $reserved := list "broker.id" "log.dir" "metadata.log.dir" "controller.quorum.voters" "ssl.principal.mapping.rules" -}}
+{{- $_ := merge $configs (include "thalweg.replicationConfigs" $root | fromYaml) -}}
+{{- $reserved := list
+  "broker.id" "log.dir" "metadata.log.dir" "controller.quorum.voters" "ssl.principal.mapping.rules"
+-}}
 {{- range $key, $value := $values.config -}}
   {{- if or (hasKey $fixed $key) (has $key $reserved) -}}
-    {{- fail (printf "config: the chart sets %s or depends on its default: remove it, and use the chart's other values" $key) -}}
+    {{- fail (printf "config: the chart sets %s or depends on its default: use the chart's other values" $key) -}}
   {{- end -}}
-  {{- $_ := set $configs $key $value -}}
+
+  {{- /* A node rejects the configs of a listener that it does not have. */ -}}
+  {{- $isOfBrokerListener := regexMatch "^listener\\.name\\.(client|internal|external)\\." $key -}}
+  {{- if or $isBroker (not $isOfBrokerListener) }}{{ $_ := set $configs $key $value }}{{ end -}}
 {{- end -}}
 {{- range $key, $value := $fixed }}{{ $_ := set $configs $key $value }}{{ end -}}
 {{- range $key, $value := $configs -}}
-{{ $key }}={{ kindIs "string" $value | ternary (toString $value | replace "\\" "\\\\" | replace "\n" "\\n") (toJson $value) }}
+  {{- $text := toJson $value -}}
+  {{- if kindIs "string" $value }}{{ $text = $value | replace "\\" "\\\\" | replace "\n" "\\n" }}{{ end -}}
+{{ $key }}={{ $text }}
 {{ end -}}
 {{- end }}

@@ -1,18 +1,21 @@
-{{- if gt (int .Values.controllers) (int .Values.replicas) }}
-{{- fail (printf "controllers (%v) exceeds replicas (%v): set controllers to 1, or add replicas" .Values.controllers .Values.replicas) }}
-{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "thalweg.name" . }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- include "thalweg.metadata" (dict "root" . "name" (include "thalweg.name" .)) | nindent 2 }}
 data:
-  {{- range until (int .Values.replicas) }}
-  node-{{ . }}.properties: |
-    {{- include "thalweg.nodeConfig" (list $ .) | trim | nindent 4 }}
+  {{- range $pool := include "thalweg.pools" . | fromYaml }}
+  {{- range $index := until (int $pool.count) }}
+  {{- $id := add $pool.firstId $index }}
+  node-{{ $id }}.properties: |
+    {{- include "thalweg.nodeConfig" (list $ $id) | trim | nindent 4 }}
   {{- end }}
-  # For `kubectl exec` and `helm test`.
+  {{- end }}
+  # For the preflight hook of the next upgrade.
+  settings.json: {{ include "thalweg.settings" . | quote }}
+  {{- with .Values.apply.declaration }}
+  declaration.json: {{ toJson . | quote }}
+  {{- end }}
+  # For `kubectl exec`, `helm test` and the apply hook.
   admin.properties: |
     bootstrap.servers={{ include "thalweg.bootstrap" . }}:9092
     security.protocol=SASL_SSL
@@ -23,7 +26,7 @@ data:
     ssl.truststore.location=/etc/thalweg/tls/ca.crt
     config.providers=dir
     config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
-  # The hooks authenticate as a node, because one of them sets the administrator's password.
+  # The other hooks authenticate as a node, because one of them sets the administrator's password.
   hook.properties: |
     bootstrap.servers={{ include "thalweg.bootstrap" . }}:9094
     security.protocol=SSL

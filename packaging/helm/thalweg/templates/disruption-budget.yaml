@@ -1,11 +1,12 @@
+{{- range $role, $pool := include "thalweg.pools" . | fromYaml }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "thalweg.name" . }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- include "thalweg.metadata" (dict "root" $ "name" $pool.name) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels:
-      {{- include "thalweg.selector" . | nindent 6 }}
+      {{- include "thalweg.roleSelector" (list $ $role) | nindent 6 }}
+{{- end }}

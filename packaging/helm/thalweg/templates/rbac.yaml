@@ -1,19 +1,20 @@
 {{- $name := include "thalweg.name" . }}
+{{- $account := include "thalweg.serviceAccount" . }}
+{{- $subject := dict "kind" "ServiceAccount" "name" $account "namespace" .Release.Namespace }}
+{{- if .Values.serviceAccount.create }}
 # Only the init container gets this account's token.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- $annotations := .Values.serviceAccount.annotations }}
+  {{- include "thalweg.metadata" (dict "root" . "name" $account "annotations" $annotations) | nindent 2 }}
 automountServiceAccountToken: false
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ $name }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- include "thalweg.metadata" (dict "root" . "name" $name) | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: [{{ $name }}-cluster-id]}
   # Kubernetes cannot restrict `create` to a name.
@@ -22,31 +23,26 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ $name }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- include "thalweg.metadata" (dict "root" . "name" $name) | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+  - {{ toJson $subject }}
 {{- if .Values.rack.enabled }}
-{{- $role := printf "%s:%s" .Release.Namespace $name | quote }}
+{{- $role := printf "%s:%s" .Release.Namespace $name }}
+{{- $metadata := omit (include "thalweg.metadata" (dict "root" . "name" $role) | fromYaml) "namespace" }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  name: {{ $role }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- toYaml $metadata | nindent 2 }}
 rules:
   - {apiGroups: [""], resources: [nodes], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
-  name: {{ $role }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }}}
+  {{- toYaml $metadata | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $role }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+  - {{ toJson $subject }}
 {{- end }}

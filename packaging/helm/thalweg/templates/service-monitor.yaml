@@ -2,9 +2,8 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "thalweg.name" . }}
-  labels:
-    {{- include "thalweg.labels" . | fromYaml | merge (dict) .Values.serviceMonitor.labels | toYaml | nindent 4 }}
+  {{- $name := include "thalweg.name" . }}
+  {{- include "thalweg.metadata" (dict "root" . "name" $name "labels" .Values.serviceMonitor.labels) | nindent 2 }}
 spec:
   # Names the job `thalweg`, as the alerts in packaging/monitoring expect.
   jobLabel: app.kubernetes.io/name

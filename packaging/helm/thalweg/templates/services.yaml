@@ -1,18 +1,17 @@
 {{- $name := include "thalweg.name" . }}
+{{- $brokers := include "thalweg.roleSelector" (list . "broker") }}
 # The bootstrap address. A pod is not ready while one of its replicas lags, but it still serves clients. If this Service
 # omitted such pods, clients could not connect to a cluster in which every broker lags. It is headless,
 # so that a client gets all addresses and tries the next one if a broker is down.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
+  {{- include "thalweg.metadata" (dict "root" . "name" $name) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector:
-    {{- include "thalweg.selector" . | nindent 4 }}
+    {{- $brokers | nindent 4 }}
   ports:
     - {name: client, port: 9092}
     - {name: internal, port: 9094}
@@ -21,10 +20,8 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-nodes
-  labels:
-    {{- include "thalweg.labels" . | nindent 4 }}
-    app.kubernetes.io/component: node
+  {{- $labels := include "thalweg.selector" . | fromYaml }}
+  {{- include "thalweg.metadata" (dict "root" . "name" (printf "%s-nodes" $name) "labels" $labels) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -40,14 +37,12 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-services
-  labels:
-    {{- include "thalweg.labels" $ | nindent 4 }}
+  {{- include "thalweg.metadata" (dict "root" $ "name" (printf "%s-services" $name)) | nindent 2 }}
 spec:
   # A console login or a REST proxy consumer exists on only one node.
   sessionAffinity: ClientIP
   selector:
-    {{- include "thalweg.selector" $ | nindent 4 }}
+    {{- $brokers | nindent 4 }}
   ports:
     {{- range $service, $port := . }}
     - {name: {{ $service }}, port: {{ $port }}}
@@ -55,31 +50,21 @@ spec:
 {{- end }}
 
 {{- $external := .Values.external }}
-{{- if and $external.sourceRanges (ne $external.type "LoadBalancer") }}
-  {{- fail "external.sourceRanges requires external.type=LoadBalancer" }}
-{{- end }}
-{{- if eq $external.type "None" }}
-  {{- if or $external.host $external.annotations }}{{ fail "external access is disabled: set external.type to NodePort or LoadBalancer" }}{{ end }}
-{{- else }}
-{{- if not $external.host }}{{ fail "external.host is required: set it to the address at which clients reach a broker" }}{{ end }}
-{{- if and (eq $external.type "LoadBalancer") (gt (int .Values.replicas) 1) (not (contains "{id}" $external.host)) }}
-  {{- fail "external.host must contain {id}, because each broker has its own load balancer" }}
-{{- end }}
+{{- if ne $external.type "None" }}
 {{- range until (int .Values.replicas) }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}-{{ . }}-external
-  labels:
-    {{- include "thalweg.labels" $ | nindent 4 }}
-  annotations: {{ toJson $external.annotations | replace "{id}" (toString .) }}
+  {{- $service := printf "%s-%d-external" $name . }}
+  {{- $annotations := toJson $external.annotations | replace "{id}" (toString .) | fromJson }}
+  {{- include "thalweg.metadata" (dict "root" $ "name" $service "annotations" $annotations) | nindent 2 }}
 spec:
   type: {{ $external.type }}
   # A broker leads partitions before all its replicas are in sync.
   publishNotReadyAddresses: true
   selector:
-    {{- include "thalweg.selector" $ | nindent 4 }}
+    {{- $brokers | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ . }}
   {{- with $external.sourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}

@@ -335,7 +335,7 @@ fn every_command_has_valid_examples() {
 #[test]
 fn every_command_has_json_output() {
     const KAFKA_FORMAT: &str = "prints what Kafka's tool prints";
-    const EXEMPT: [(&str, &str); 11] = [
+    const EXEMPT: [(&str, &str); 12] = [
         (
             "thalweg server",
             "runs until it is stopped, and has --log-format json",
@@ -344,6 +344,10 @@ fn every_command_has_json_output() {
         (
             "thalweg kubernetes prepare",
             "is the init container of the Helm chart",
+        ),
+        (
+            "thalweg kubernetes preflight",
+            "is a hook of the Helm chart",
         ),
         ("thalweg kafka-tool acls", KAFKA_FORMAT),
         ("thalweg kafka-tool configs", KAFKA_FORMAT),

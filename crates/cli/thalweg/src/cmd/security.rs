@@ -1,7 +1,7 @@
 //! `thalweg security`: sets up a secure cluster, adds nodes to it, and issues and replaces its certificates.
 
 mod add_node;
-mod certificate_authority;
+pub(crate) mod certificate_authority;
 pub(crate) mod client_files;
 mod cluster_state;
 mod files;

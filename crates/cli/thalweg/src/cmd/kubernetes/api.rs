@@ -15,7 +15,7 @@ pub(super) struct KubernetesApi {
     url: String,
     tls: Arc<TlsClient>,
     /// The pod's namespace.
-    pub(super) namespace: String,
+    namespace: String,
 }
 
 impl KubernetesApi {
@@ -47,6 +47,11 @@ impl KubernetesApi {
         })
     }
 
+    /// Returns the path of a core resource, such as `secrets`, in the pod's namespace.
+    pub(super) fn collection(&self, resource: &str) -> String {
+        format!("/api/v1/namespaces/{}/{resource}", self.namespace)
+    }
+
     /// Returns the object at `path`, or `None` if it does not exist.
     pub(super) async fn get(&self, path: &str) -> Result<Option<Value>, Failure> {
         self.send(Method::GET, path, String::new(), StatusCode::NOT_FOUND)
@@ -58,6 +63,21 @@ impl KubernetesApi {
         self.send(Method::POST, path, object.to_string(), StatusCode::CONFLICT)
             .await
             .map(drop)
+    }
+
+    /// Replaces the object at `path`. Fails if it has changed since `object` was read.
+    pub(super) async fn replace(&self, path: &str, object: &Value) -> Result<(), Failure> {
+        let body = object.to_string();
+
+        match self
+            .send(Method::PUT, path, body, StatusCode::CONFLICT)
+            .await?
+        {
+            Some(_) => Ok(()),
+            None => Err(Failure::msg(format!(
+                "{path} was changed concurrently: try again"
+            ))),
+        }
     }
 
     /// Returns the response's body, or `None` if its status is `tolerated`.

@@ -3,30 +3,28 @@
 //! An empty volume does not show whether the cluster is new or the pod has lost its disk. A ConfigMap with the cluster
 //! ID decides this, because the API server lets only one request create it:
 //!
-//! 1. If the ConfigMap does not exist, node 0 stores a random ID on its volume, and then creates the ConfigMap with it.
-//!    The other nodes wait.
+//! 1. If the ConfigMap does not exist, the first controller stores a random ID on its volume, and then creates the
+//!    ConfigMap with it. The other nodes wait.
 //! 2. The node whose volume has the ConfigMap's ID formats itself as the only voter, and deletes the stored ID. A crash
 //!    between the steps is harmless, because the next attempt finds the stored ID.
-//! 3. Any other empty volume, including a later one of node 0, is formatted without voters and with a new directory ID.
-//!    Such a node cannot elect itself, and joins the existing quorum (KIP-853).
+//! 3. Any other empty volume, including a later one of the first controller, is formatted without voters and with a new
+//!    directory ID. Such a node cannot elect itself, and joins the existing quorum (KIP-853).
 //!
 //! A formatted node recreates a missing ConfigMap from its own cluster ID.
 
 use super::api::KubernetesApi;
+use super::release::{Release, ReleaseArgs};
 use crate::cmd::kubernetes::retry::RETRY_INTERVAL;
 use crate::cmd::storage::{load_config, load_meta_properties, new_cluster_id};
 use clap::Args;
-use cli_common::options::parse_name_value;
 use cli_common::output::{Failure, print_line};
 use partition_log::MetaProperties;
-use serde_json::{Map, Value, json};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const CLUSTER_ID_KEY: &str = "cluster-id";
-/// The file in which node 0 stores the ID that it proposes. It is next to the metadata log directory.
+/// The file in which the first controller stores the ID that it proposes. It is next to the metadata log directory.
 const PROPOSAL_FILE: &str = "proposed-cluster-id";
 
 #[derive(Args)]
@@ -34,12 +32,8 @@ pub(crate) struct PrepareArgs {
     /// The node's server.properties
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// The ConfigMap that records the cluster ID
-    #[arg(long, value_name = "NAME")]
-    config_map: String,
-    /// A label for the ConfigMap; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_name_value)]
-    label: Vec<(String, String)>,
+    #[command(flatten)]
+    release: ReleaseArgs,
     /// Write the rack to this file
     #[arg(long, value_name = "FILE", requires_all = ["rack_label", "kubernetes_node"])]
     rack_file: Option<PathBuf>,
@@ -52,37 +46,37 @@ pub(crate) struct PrepareArgs {
 }
 
 /// Prepares a pod's volume: writes the rack file, and formats the volume with the cluster's ID unless it is formatted.
-/// Node 0 proposes that ID for a new cluster. Can be repeated after a crash.
+/// The first controller proposes that ID for a new cluster. Can be repeated after a crash.
 pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
-    let api = KubernetesApi::from_pod()?;
+    let release = Release::from_pod(&args.release)?;
 
     // Write the rack first, because the configuration refers to its file.
     if let (Some(file), Some(label), Some(node)) =
         (&args.rack_file, &args.rack_label, &args.kubernetes_node)
     {
-        let rack = look_up_rack(&api, node, label).await?;
+        let rack = look_up_rack(&release.api, node, label).await?;
         std::fs::write(file, rack).map_err(file_error(file))?;
     }
 
     let config = load_config(&args.config, &[])?;
     let dir = &config.metadata_log_dir;
     let proposal_file = dir.with_file_name(PROPOSAL_FILE);
-    let record = ClusterIdRecord { api: &api, args };
 
     if let Some(MetaProperties { cluster_id, .. }) = load_meta_properties(dir)? {
-        record.check_or_restore(&cluster_id).await?;
+        check_or_restore_cluster_id(&release, &cluster_id).await?;
         print_line(format_args!("the volume belongs to cluster {cluster_id}"))?;
     } else {
         // Store the proposal on the volume before creating the ConfigMap, so that a retry after a crash still
         // recognizes the ID as its own.
-        if config.node_id == 0 && record.read().await?.is_none() {
+        let is_first_controller = config.node_id == args.release.first_controller;
+        if is_first_controller && release.cluster_id().await?.is_none() {
             let proposed_id = propose_cluster_id(&proposal_file)?;
-            record.create_if_absent(&proposed_id).await?;
+            release.record_cluster_id(&proposed_id).await?;
         }
 
-        let cluster_id = record.wait().await?;
+        let cluster_id = wait_for_cluster_id(&release).await?;
         // Only the volume that proposed the cluster's ID may start the quorum. Any other, even a later one of
-        // node 0, must join it (KIP-853).
+        // the same node, must join it (KIP-853).
         let is_first_voter = read_proposal(&proposal_file)?.as_ref() == Some(&cluster_id);
         format(&args.config, &cluster_id, is_first_voter)?;
     }
@@ -114,85 +108,44 @@ async fn look_up_rack(api: &KubernetesApi, node: &str, label: &str) -> Result<St
     Ok(rack.to_owned())
 }
 
-/// The ConfigMap that records the cluster ID.
-struct ClusterIdRecord<'a> {
-    api: &'a KubernetesApi,
-    args: &'a PrepareArgs,
+/// Waits until the ConfigMap exists, and returns its cluster ID.
+async fn wait_for_cluster_id(release: &Release<'_>) -> Result<String, Failure> {
+    let mut is_reported = false;
+    loop {
+        if let Some(cluster_id) = release.cluster_id().await? {
+            return Ok(cluster_id);
+        }
+
+        if !is_reported {
+            is_reported = true;
+            print_line(format_args!(
+                "waiting for node {} to create ConfigMap {}",
+                release.args.first_controller,
+                release.cluster_id_name()
+            ))?;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
 }
 
-impl ClusterIdRecord<'_> {
-    fn collection(&self) -> String {
-        format!("/api/v1/namespaces/{}/configmaps", self.api.namespace)
+/// Fails if the ConfigMap names a cluster other than `cluster_id`. Creates it if it is missing.
+async fn check_or_restore_cluster_id(
+    release: &Release<'_>,
+    cluster_id: &str,
+) -> Result<(), Failure> {
+    if release.cluster_id().await?.is_none() {
+        release.record_cluster_id(cluster_id).await?;
     }
 
-    async fn read(&self) -> Result<Option<String>, Failure> {
-        let name = &self.args.config_map;
-        let Some(object) = self
-            .api
-            .get(&format!("{}/{name}", self.collection()))
-            .await?
-        else {
-            return Ok(None);
-        };
-
-        match object["data"][CLUSTER_ID_KEY].as_str() {
-            Some(cluster_id) => Ok(Some(cluster_id.to_owned())),
-            None => Err(Failure::msg(format!(
-                "ConfigMap {name} has no key {CLUSTER_ID_KEY}: delete or rename it"
-            ))),
-        }
+    let recorded = wait_for_cluster_id(release).await?;
+    if recorded == cluster_id {
+        return Ok(());
     }
-
-    async fn create_if_absent(&self, cluster_id: &str) -> Result<(), Failure> {
-        let labels: Map<String, Value> = self
-            .args
-            .label
-            .iter()
-            .map(|(name, text)| (name.clone(), json!(text)))
-            .collect();
-        let object = json!({
-            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self.args.config_map, "labels": labels},
-            "immutable": true, "data": {CLUSTER_ID_KEY: cluster_id},
-        });
-        self.api.create_if_absent(&self.collection(), &object).await
-    }
-
-    /// Waits until the ConfigMap exists, and returns its cluster ID.
-    async fn wait(&self) -> Result<String, Failure> {
-        let mut is_reported = false;
-        loop {
-            if let Some(cluster_id) = self.read().await? {
-                return Ok(cluster_id);
-            }
-
-            if !is_reported {
-                is_reported = true;
-                print_line(format_args!(
-                    "waiting for node 0 to create ConfigMap {}",
-                    self.args.config_map
-                ))?;
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
-    }
-
-    /// Fails if the ConfigMap names a cluster other than `cluster_id`. Creates it if it is missing.
-    async fn check_or_restore(&self, cluster_id: &str) -> Result<(), Failure> {
-        if self.read().await?.is_none() {
-            self.create_if_absent(cluster_id).await?;
-        }
-
-        let recorded = self.wait().await?;
-        if recorded == cluster_id {
-            return Ok(());
-        }
-        Err(Failure::msg(format!(
-            "the volume belongs to cluster {cluster_id}, but ConfigMap {} names cluster {recorded}. If the volume has \
-             the data that you want, put its cluster ID in the ConfigMap. Deleting the volume instead destroys its \
-             records",
-            self.args.config_map
-        )))
-    }
+    Err(Failure::msg(format!(
+        "the volume belongs to cluster {cluster_id}, but ConfigMap {} names cluster {recorded}. If the volume has the \
+         data that you want, put its cluster ID in the ConfigMap. Deleting the volume instead destroys its records",
+        release.cluster_id_name()
+    )))
 }
 
 fn read_proposal(file: &Path) -> Result<Option<String>, Failure> {

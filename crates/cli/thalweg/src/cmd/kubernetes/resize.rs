@@ -1,13 +1,14 @@
 //! `thalweg kubernetes drain` and `finish`: the chart's hooks before and after a change to the StatefulSet.
 //!
-//! Node IDs are pod ordinals, so the nodes to remove are those with the highest IDs. `drain` runs while they are still
-//! up. `finish` unregisters them once they have stopped. Both compare the cluster with the requested size instead of
-//! remembering earlier runs, so you can repeat an upgrade that failed at any step.
+//! Node IDs are pod ordinals, so the brokers and controllers to remove are those with the highest IDs. `drain` runs
+//! while they are still up. `finish` unregisters them once they have stopped. Both compare the cluster with the
+//! requested size instead of remembering earlier runs, so you can repeat an upgrade that failed at any step.
 //!
 //! `drain` cordons a broker (KIP-1066), so that no new topic gets a replica on it before it stops. Only a running
 //! broker accepts config changes, so the cordon remains until a later `finish` finds the broker back. The hooks cordon
 //! a broker by listing its directories, and leave any other value, such as an operator's `*`, alone.
 
+use super::release::{Release, ReleaseArgs};
 use crate::cmd::kubernetes::retry::RETRY_INTERVAL;
 use admin_tools::HealthFinding;
 use admin_tools::plan::{ClusterLoad, ExecutionOptions, Schedule, plan_drain};
@@ -17,11 +18,15 @@ use cli_common::output::{Failure, print_line};
 use cli_common::signals::ShutdownSignals;
 use client::{Admin, ConfigResource, ScramHash};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
 const CORDON_CONFIG: &str = "cordoned.log.dirs";
+const MIN_ISR_CONFIG: &str = "min.insync.replicas";
+const TRANSACTION_TOPIC: &str = "__transaction_state";
+const SHARE_TOPIC: &str = "__share_group_state";
 /// How long `drain` waits for a healthy cluster, or for the quorum to accept a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long `finish` waits for the pods. It covers the rolling restart that runs at the same time.
@@ -33,11 +38,20 @@ pub(crate) struct SizeArgs {
     /// The number of brokers, with IDs from 0
     #[arg(long = "replicas", value_parser = clap::value_parser!(i32).range(1..))]
     brokers: i32,
-    /// The number of voters, with IDs from 0
+    /// The number of voters, with IDs from --first-controller
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     controllers: i32,
     #[command(flatten)]
+    release: ReleaseArgs,
+    #[command(flatten)]
     pub(super) connection: ConnectionArgs,
+}
+
+impl SizeArgs {
+    fn controller_ids(&self) -> Range<i32> {
+        let first = self.release.first_controller;
+        first..first.saturating_add(self.controllers)
+    }
 }
 
 #[derive(Args)]
@@ -62,12 +76,34 @@ pub(crate) struct FinishArgs {
     /// The file with the administrator's password
     #[arg(long, value_name = "FILE")]
     password_file: PathBuf,
+    /// The cluster's min.insync.replicas
+    #[arg(long, value_name = "N")]
+    min_isr: u16,
+    /// The min.insync.replicas of the transaction coordinator's topic
+    #[arg(long, value_name = "N")]
+    transaction_min_isr: u16,
+    /// The min.insync.replicas of the share coordinator's topic
+    #[arg(long, value_name = "N")]
+    share_min_isr: u16,
 }
 
 /// Moves the replicas off the brokers that the new size removes, and then removes the leaving voters. Lifts its cordons
-/// if the replicas cannot be moved.
+/// if the replicas cannot be moved. Does nothing if there is no cluster yet.
 pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
-    let admin = connect(&args.size.connection, SETTLE_TIMEOUT).await?;
+    // Argo CD cannot tell an installation from an upgrade, so it also runs this hook before the first sync.
+    let release = Release::from_pod(&args.size.release)?;
+    let is_installed = release.installed_settings().await?.is_some();
+    if !is_installed || release.cluster_id().await?.is_none() {
+        return print_line("the cluster has not started yet, so there is nothing to drain");
+    }
+
+    let connected = connect(&args.size.connection, SETTLE_TIMEOUT).await;
+    let admin = connected.map_err(|failure| {
+        Failure::msg(format!(
+            "{}. To upgrade a cluster that is down, set upgrade.precondition=none",
+            failure.into_message()
+        ))
+    })?;
     if args.require_healthy {
         retry(SETTLE_TIMEOUT, async || check_health(&admin).await).await?;
     }
@@ -90,7 +126,7 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), Failure> {
     }
 
     retry(SETTLE_TIMEOUT, async || {
-        remove_voters(&admin, args.size.controllers).await
+        remove_voters(&admin, args.size.controller_ids()).await
     })
     .await?;
     print_line("the cluster is ready for the upgrade")
@@ -109,12 +145,14 @@ async fn undo_cordons(admin: &Admin, brokers: &[i32]) {
     }
 }
 
-/// Sets the admin's password, waits until the cluster has the new size, and cleans up after the removed brokers.
+/// Sets the admin's password, waits until the cluster has the new size, sets `min.insync.replicas`, and cleans up after
+/// the removed brokers.
 pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let SizeArgs {
         brokers,
         controllers,
         connection,
+        ..
     } = &args.size;
     let password = read_password(&args.password_file)?;
 
@@ -126,9 +164,10 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
 
     // Wait until the leaving brokers have stopped, and only then unregister them.
     retry(FINISH_TIMEOUT, async || {
-        check_nodes(&admin, *brokers, *controllers).await
+        check_nodes(&admin, *brokers, args.size.controller_ids()).await
     })
     .await?;
+    retry(FINISH_TIMEOUT, async || set_min_isr(&admin, args).await).await?;
     retry(FINISH_TIMEOUT, async || {
         unregister_brokers(&admin, *brokers).await
     })
@@ -142,6 +181,27 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     print_line(format_args!(
         "the cluster has {brokers} brokers and {controllers} voters"
     ))
+}
+
+/// Stores the requested values of `min.insync.replicas` in the cluster. The nodes' files do not suffice: the cluster
+/// copies their values once, when it or an internal topic is created, and uses the copies from then on (KIP-966).
+async fn set_min_isr(admin: &Admin, args: &FinishArgs) -> Result<(), Failure> {
+    let mut targets = vec![(ConfigResource::Broker(None), args.min_isr)];
+    for topic in admin.list_topics().await? {
+        let min_isr = match &*topic.name {
+            TRANSACTION_TOPIC => args.transaction_min_isr,
+            SHARE_TOPIC => args.share_min_isr,
+            _ => continue,
+        };
+        targets.push((ConfigResource::Topic(topic.name.clone()), min_isr));
+    }
+
+    for (resource, min_isr) in targets {
+        let changes = [(MIN_ISR_CONFIG.to_owned(), Some(min_isr.to_string()))].into();
+        admin.alter_configs(&resource, &changes).await?;
+        print_line(format_args!("{MIN_ISR_CONFIG} of {resource} is {min_isr}"))?;
+    }
+    Ok(())
 }
 
 fn read_password(file: &Path) -> Result<String, Failure> {
@@ -212,7 +272,7 @@ async fn check_health(admin: &Admin) -> Result<(), Failure> {
 }
 
 /// Fails unless the running brokers are exactly the requested ones, and the requested controllers are voters.
-async fn check_nodes(admin: &Admin, brokers: i32, controllers: i32) -> Result<(), Failure> {
+async fn check_nodes(admin: &Admin, brokers: i32, controllers: Range<i32>) -> Result<(), Failure> {
     let running = running_brokers(admin).await?;
     let requested: BTreeSet<i32> = (0..brokers).collect();
     if let Some(broker) = running.symmetric_difference(&requested).next() {
@@ -225,7 +285,7 @@ async fn check_nodes(admin: &Admin, brokers: i32, controllers: i32) -> Result<()
     }
 
     let voters = admin.describe_quorum().await?.voters;
-    for node in 0..controllers {
+    for node in controllers {
         let is_voter = voters.iter().any(|voter| voter.node_id == node);
         if !is_voter {
             return Err(Failure::msg(format!("controller {node} is not a voter")));
@@ -381,10 +441,14 @@ fn cannot_remove(broker: i32, reason: &str) -> Failure {
     Failure::msg(format!("cannot remove broker {broker}: {reason}"))
 }
 
-async fn remove_voters(admin: &Admin, controllers: i32) -> Result<(), Failure> {
+/// Removes the voters whose IDs are above the requested `controllers`.
+async fn remove_voters(admin: &Admin, controllers: Range<i32>) -> Result<(), Failure> {
     let voters = admin.describe_quorum().await?.voters;
 
-    for voter in voters.iter().filter(|voter| voter.node_id >= controllers) {
+    for voter in voters
+        .iter()
+        .filter(|voter| voter.node_id >= controllers.end)
+    {
         admin.remove_controller(voter).await?;
         print_line(format_args!(
             "controller {} is no longer a voter",

@@ -109,14 +109,8 @@ impl CertificateAuthority {
     pub(super) fn issue_for_node(&self, node: &Node) -> Result<String, Failure> {
         self.certificate.constraints.check(node)?;
 
-        // A node both accepts connections and connects to other nodes.
-        let mut parameters = cert_params(&node.name(), CERT_VALIDITY, node.certificate_names())?;
-        parameters.extended_key_usages = vec![
-            ExtendedKeyUsagePurpose::ClientAuth,
-            ExtendedKeyUsagePurpose::ServerAuth,
-        ];
-
-        self.issue(parameters)
+        let parameters = node_params(&node.name(), node.certificate_names())?;
+        issue(&self.issuer, &self.certificate.pem, parameters)
     }
 
     /// Returns a new private key for a user, its certificate and the CA certificate, in PEM format.
@@ -124,25 +118,87 @@ impl CertificateAuthority {
         let mut parameters = cert_params(name, CERT_VALIDITY, Vec::new())?;
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
 
-        self.issue(parameters)
+        issue(&self.issuer, &self.certificate.pem, parameters)
     }
+}
 
-    fn issue(&self, mut parameters: CertificateParams) -> Result<String, Failure> {
-        parameters.use_authority_key_identifier_extension = true;
-        parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+/// A CA that may sign for any host. The Helm chart uses one, because an upgrade can add hosts in any domain.
+pub(crate) struct UnconstrainedCa {
+    issuer: Issuer<'static, KeyPair>,
+    pub(crate) certificate_pem: String,
+}
 
+impl UnconstrainedCa {
+    /// Generates a CA with the common name `name`.
+    pub(crate) fn generate(name: &str) -> Result<UnconstrainedCa, Failure> {
         let key = generate_key()?;
-        let certificate = parameters
-            .signed_by(&key, &self.issuer)
-            .map_err(certificate_failure)?;
+        let parameters = unconstrained_ca_params(name)?;
+        let signed = parameters.self_signed(&key).map_err(certificate_failure)?;
 
-        Ok(format!(
-            "{}{}{}",
-            key.serialize_pem(),
-            certificate.pem(),
-            self.certificate.pem
-        ))
+        Ok(UnconstrainedCa {
+            issuer: Issuer::new(parameters, key),
+            certificate_pem: signed.pem(),
+        })
     }
+
+    /// Loads a CA that [`UnconstrainedCa::generate`] returned for the same `name`. Fails for any other CA, because
+    /// its certificates would name the wrong issuer.
+    pub(crate) fn load(
+        name: &str,
+        certificate_pem: String,
+        key_pem: &str,
+    ) -> Result<UnconstrainedCa, Failure> {
+        let key = KeyPair::from_pem(key_pem)
+            .map_err(|error| Failure::msg(format!("the key of {name} is invalid: {error}")))?;
+
+        let has_name = certificate_contains(&certificate_pem, name.as_bytes());
+        if !has_name || !is_certificate_of(&certificate_pem, &key) {
+            return Err(Failure::msg(format!(
+                "{name} does not hold the certificate and key that were generated for it: restore them"
+            )));
+        }
+
+        Ok(UnconstrainedCa {
+            issuer: Issuer::new(unconstrained_ca_params(name)?, key),
+            certificate_pem,
+        })
+    }
+
+    /// Returns the CA's private key in PEM format.
+    pub(crate) fn private_key_pem(&self) -> String {
+        self.issuer.key().serialize_pem()
+    }
+
+    /// Returns a new private key for the nodes on `hosts`, its certificate and the CA certificate, in PEM format.
+    pub(crate) fn issue_for_nodes(
+        &self,
+        name: &str,
+        hosts: Vec<String>,
+    ) -> Result<String, Failure> {
+        let parameters = node_params(name, hosts)?;
+        issue(&self.issuer, &self.certificate_pem, parameters)
+    }
+}
+
+/// Returns a new private key, its certificate and `ca_pem`, in PEM format.
+fn issue(
+    issuer: &Issuer<'static, KeyPair>,
+    ca_pem: &str,
+    mut parameters: CertificateParams,
+) -> Result<String, Failure> {
+    parameters.use_authority_key_identifier_extension = true;
+    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+
+    let key = generate_key()?;
+    let certificate = parameters
+        .signed_by(&key, issuer)
+        .map_err(certificate_failure)?;
+
+    Ok(format!(
+        "{}{}{ca_pem}",
+        key.serialize_pem(),
+        certificate.pem()
+    ))
 }
 
 fn certificate_failure(error: rcgen::Error) -> Failure {
@@ -155,24 +211,43 @@ fn generate_key() -> Result<KeyPair, Failure> {
 
 /// Returns whether the certificate in `pem` contains the public half of `key`.
 fn is_certificate_of(pem: &str, key: &KeyPair) -> bool {
+    certificate_contains(pem, key.public_key_raw())
+}
+
+/// Returns whether the DER encoding of a certificate in `pem` contains `part`, which must not be empty.
+fn certificate_contains(pem: &str, part: &[u8]) -> bool {
     let Ok(store) = auth::KeyStore::read(pem.as_bytes(), auth::StoreKind::Pem, None, None) else {
         return false;
     };
 
-    let public_key = key.public_key_raw();
-    store.certificates.iter().any(|der| {
-        der.windows(public_key.len())
-            .any(|bytes| bytes == public_key)
-    })
+    store
+        .certificates
+        .iter()
+        .any(|der| der.windows(part.len()).any(|bytes| bytes == part))
 }
 
 fn ca_params(generation: u32, constraints: &NameConstraints) -> Result<CertificateParams, Failure> {
-    let name = format!("Thalweg cluster CA {generation}");
+    let mut parameters = unconstrained_ca_params(&format!("Thalweg cluster CA {generation}"))?;
+    parameters.name_constraints = Some(constraints.to_extension());
 
-    let mut parameters = cert_params(&name, CA_VALIDITY, Vec::new())?;
+    Ok(parameters)
+}
+
+fn unconstrained_ca_params(name: &str) -> Result<CertificateParams, Failure> {
+    let mut parameters = cert_params(name, CA_VALIDITY, Vec::new())?;
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    parameters.name_constraints = Some(constraints.to_extension());
+
+    Ok(parameters)
+}
+
+fn node_params(name: &str, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
+    // A node both accepts connections and connects to other nodes.
+    let mut parameters = cert_params(name, CERT_VALIDITY, hosts)?;
+    parameters.extended_key_usages = vec![
+        ExtendedKeyUsagePurpose::ClientAuth,
+        ExtendedKeyUsagePurpose::ServerAuth,
+    ];
 
     Ok(parameters)
 }
