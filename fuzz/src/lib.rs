@@ -31,6 +31,7 @@ pub type Target = fn(&[u8]);
 pub const TARGETS: &[(&str, Target)] = &[
     ("backup", backups::fuzz_backup),
     ("batch", records::fuzz_batch),
+    ("certificate", login::fuzz_certificate),
     ("checkpoints", files::fuzz_checkpoints),
     ("compression", records::fuzz_compression),
     ("coordinator", coordinator::fuzz_coordinator_records),

@@ -5,7 +5,7 @@ use crate::heap::with_heap_limit;
 use crate::input::FuzzInput;
 use auth::{
     BearerToken, BearerValidator, CredentialStore, KeySet, Mechanism, SaslServer, SaslStepResult,
-    ScramCredential, ScramHash, Secret,
+    ScramCredential, ScramHash, Secret, Version1Certificate,
 };
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -158,6 +158,15 @@ pub fn fuzz_jwt(data: &[u8]) {
                     .map(|other| validator.validate_token(&forged, &other, NOW_MS)),
             );
         },
+    );
+}
+
+/// Fuzzes the parser of X.509 version 1 certificates, which reads a peer's certificate before it is verified.
+pub fn fuzz_certificate(data: &[u8]) {
+    with_heap_limit(
+        data.len(),
+        HEAP_ALLOWANCE_PER_INPUT_BYTE * data.len(),
+        || drop(Version1Certificate::parse(data)),
     );
 }
 

@@ -1,6 +1,8 @@
 //! Seeds for authentication, HTTP and SQL, based on what ordinary clients send.
 
 use super::{Seeds, read_repo_file};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 
 const POSTGRES_QUERIES: &[&str] = &[
     "SELECT id, upper(city) || '!' AS name, at FROM rides WHERE id > 0 AND city LIKE 'U%' ORDER BY 2 DESC LIMIT 3 OFFSET 1",
@@ -75,6 +77,7 @@ pub(super) fn add_service_seeds(seeds: &mut Seeds) {
         .concat()
     };
     seeds.insert("jwt", ["ES256", "RS256"].map(token).into());
+    seeds.insert("certificate", vec![version_1_certificate()]);
     seeds.insert(
         "http",
         HTTP_REQUESTS
@@ -182,4 +185,20 @@ fn add_postgres_seeds(seeds: &mut Seeds, (first, last): (&[u8], &[u8])) {
             .collect()
     };
     seeds.insert("postgres_session", parameters.map(session).into());
+}
+
+/// Returns the certificate that follows the private key in a test keystore, as DER.
+fn version_1_certificate() -> Vec<u8> {
+    let keystore = read_repo_file("crates/security/auth/testdata/version_1/node.pem");
+    let (_, certificate) = keystore
+        .split_once("-----BEGIN CERTIFICATE-----")
+        .expect("the keystore should have a certificate");
+
+    let encoded: String = certificate
+        .lines()
+        .filter(|line| !line.starts_with("-----"))
+        .collect();
+    BASE64_STANDARD
+        .decode(encoded)
+        .expect("the certificate should be Base64")
 }
