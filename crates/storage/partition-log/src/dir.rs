@@ -4,6 +4,7 @@ use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
 use crate::checkpoint_delta::apply_delta;
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
+use crate::format_version::check_log_dir_files;
 use crate::partition_dir::PartitionDirPath;
 use crate::write_ahead::{WalReplayStats, replay, skip_replay};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,12 @@ use types::{TopicPartition, Uuid};
 const META_PROPERTIES_FILE: &str = "meta.properties";
 const CLEAN_SHUTDOWN_FILE: &str = ".kafka_cleanshutdown";
 const LOCK_FILE: &str = ".lock";
+
+/// The property of `meta.properties` with the version of all that Thalweg adds to Kafka's files in a log directory. A
+/// directory without it has version 1, so this release does not write it.
+const FORMAT_VERSION_PROPERTY: &str = "thalweg.format.version";
+/// The highest value of [`FORMAT_VERSION_PROPERTY`] that this release can open.
+const FORMAT_VERSION: u32 = 1;
 
 /// The reason why the text of a `meta.properties` file is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -100,7 +107,7 @@ impl MetaProperties {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error or if the file is malformed.
+    /// Fails on a disk error, if the file is malformed, or if the directory has the format of a later release.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, LogError> {
         let path = dir.join(META_PROPERTIES_FILE);
         let contents = disk
@@ -110,7 +117,10 @@ impl MetaProperties {
             return Ok(None);
         };
 
-        match MetaProperties::parse(&String::from_utf8_lossy(&bytes)) {
+        let text = String::from_utf8_lossy(&bytes);
+        check_format_version(&path, &text)?;
+
+        match MetaProperties::parse(&text) {
             Ok(meta) => Ok(Some(meta)),
             Err(error) => Err(LogError::Malformed {
                 path,
@@ -128,6 +138,26 @@ impl MetaProperties {
         let path = dir.join(META_PROPERTIES_FILE);
         disk.replace_atomically(&path, self.to_text().as_bytes())
             .map_err(DiskError::context("write", &path))
+    }
+}
+
+/// Fails unless this release supports the format version in `text`, the contents of the `meta.properties` at `path`.
+fn check_format_version(path: &Path, text: &str) -> Result<(), LogError> {
+    let Some(value) = find_property(text, FORMAT_VERSION_PROPERTY) else {
+        return Ok(());
+    };
+
+    match value.parse() {
+        Ok(..=FORMAT_VERSION) => Ok(()),
+        Ok(version) => Err(LogError::NewerFormat {
+            path: path.to_owned(),
+            version,
+            supported: FORMAT_VERSION,
+        }),
+        Err(_) => {
+            let reason = format!("{FORMAT_VERSION_PROPERTY} is not a number");
+            Err(LogError::malformed(path, reason))
+        }
     }
 }
 
@@ -348,7 +378,7 @@ impl LogDir {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error, or if the directory is not formatted or is already in use.
+    /// Fails on a disk error, or if the directory is not formatted, is too new or is already in use.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<(LogDir, LogDirState), LogError> {
         let Some(meta) = MetaProperties::load(disk.as_ref(), path)? else {
             return Err(LogError::NotFormatted(path.to_owned()));
@@ -361,6 +391,8 @@ impl LogDir {
         let Some(lock) = lock else {
             return Err(LogError::InUse(path.to_owned()));
         };
+
+        check_log_dir_files(disk.as_ref(), path)?;
 
         disk.track_write_errors(path)
             .map_err(DiskError::context("open", path))?;

@@ -103,6 +103,20 @@ pub enum LogError {
         /// The message format: 0 or 1.
         version: u8,
     },
+    /// A later release has written the file or the log directory in a format that this one cannot read.
+    #[error(
+        "{path} has format version {version}, but this release of Thalweg reads only versions up to {supported}. The \
+         file is unchanged. Use the release that wrote it, or a later one",
+        path = path.display()
+    )]
+    NewerFormat {
+        /// The file that states the version.
+        path: PathBuf,
+        /// The version in the file.
+        version: u32,
+        /// The highest version that this release reads.
+        supported: u32,
+    },
     /// The log directory has no `meta.properties`.
     #[error(
         "the log dir {path} is not formatted: if it has held data, mount its disk or correct log.dirs. Run `thalweg \
@@ -137,7 +151,7 @@ impl LogError {
     /// Converts this error into a [`DiskError`], which takes only the affected log directory offline.
     ///
     /// As in Kafka, a directory that is unformatted or locked by another process does not count as failed. Both cases
-    /// are operator errors that prevent the node from starting, as does an unsupported message format.
+    /// are operator errors that prevent the node from starting, as does an unsupported format.
     ///
     /// # Errors
     ///
@@ -149,9 +163,10 @@ impl LogError {
                 let source = std::io::Error::new(std::io::ErrorKind::InvalidData, self.to_string());
                 Ok(DiskError::context("read", path)(source))
             }
-            LogError::LegacyFormat { .. } | LogError::NotFormatted(_) | LogError::InUse(_) => {
-                Err(self)
-            }
+            LogError::LegacyFormat { .. }
+            | LogError::NewerFormat { .. }
+            | LogError::NotFormatted(_)
+            | LogError::InUse(_) => Err(self),
         }
     }
 }

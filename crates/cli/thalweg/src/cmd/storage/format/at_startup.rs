@@ -119,9 +119,13 @@ fn needs_format(dirs: &[PathBuf], cluster_id: Option<&str>) -> Result<bool, Fail
     let disk = RealDisk::new();
     let mut is_formatted = false;
     for dir in dirs {
-        // The node reports an unreadable directory itself, and can run without it if another one is formatted.
-        let Ok(Some(meta)) = MetaProperties::load(&disk, dir) else {
-            continue;
+        let meta = match MetaProperties::load(&disk, dir) {
+            Ok(Some(meta)) => meta,
+            Err(error @ partition_log::LogError::NewerFormat { .. }) => {
+                return Err(Failure::msg(error));
+            }
+            // The node reports an unreadable directory itself, and can run without it if another one is formatted.
+            Ok(None) | Err(_) => continue,
         };
 
         if let Some(id) = cluster_id
