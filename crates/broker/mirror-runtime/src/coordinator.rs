@@ -34,7 +34,7 @@ use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::MirrorState;
-use state_topic::StateTopic;
+use state_topic::{StateTopic, mirrors_by_id};
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,7 +91,7 @@ async fn coordinate(manager: &Arc<MirrorManager>, access: &LocalAccess) -> Resul
     let mut prune_at = Instant::now();
 
     while state_topic.is_leader() {
-        let mirrors = mirrors_by_id(&manager.replicas.context.image());
+        let mirrors = mirrors_by_id(&manager.replicas.context.image())?;
 
         let tracked = stored.keys().chain(tasks.keys()).copied();
         let deleted: Vec<Uuid> = tracked.filter(|id| !mirrors.contains_key(id)).collect();
@@ -119,10 +119,6 @@ async fn coordinate(manager: &Arc<MirrorManager>, access: &LocalAccess) -> Resul
         tokio::time::sleep(TICK).await;
     }
     Ok(())
-}
-
-fn mirrors_by_id(image: &MetadataImage) -> BTreeMap<Uuid, Mirror> {
-    image.mirrors().map(|mirror| (mirror.id, mirror)).collect()
 }
 
 /// The messages of one cycle. See `MirrorProgress`.

@@ -84,6 +84,9 @@ fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut Top
         return;
     }
     let Some(mut mirror) = link.mirror.and_then(|name| image.mirror(&name)) else {
+        // A later release has stored the mirror, so the retention that its settings ask for is unknown.
+        resolved.retention_ms = UNLIMITED_RETENTION;
+        resolved.retention_bytes = UNLIMITED_RETENTION;
         return;
     };
 

@@ -84,6 +84,7 @@ impl Controller {
     ) -> Result<ControllerResult<AlterMirrorResponse<'static>>, ApiError> {
         let operation = MirrorOperation::from_name(&request.operation)
             .ok_or_else(|| invalid("unknown operation"))?;
+        self.image.check_mirror_is_readable(&request.name)?;
 
         let records = match operation {
             MirrorOperation::Create => self.create_mirror(request)?,

@@ -7,13 +7,17 @@ use crate::image::MetadataImage;
 use crate::topics::TopicImage;
 use protocol::mirror::{CutoverKind, MirrorState};
 use std::collections::{BTreeMap, BTreeSet};
-use types::Uuid;
+use types::{ApiError, ErrorCode, Uuid};
 
 /// The config resource type of a mirror. The resource name is the mirror's name.
 pub const MIRROR_RESOURCE_TYPE: i8 = 100;
 /// The config resource type of a [`MirrorLink`]. The resource name is the ID of the local topic.
 pub const MIRROR_LINK_RESOURCE_TYPE: i8 = 101;
 
+/// The config with the version of the format of a mirror and its links. A mirror without it has version 1, so this
+/// release does not write it.
+const FORMAT_CONFIG: &str = "_format";
+const FORMAT_VERSION: &str = "1";
 /// The prefix of the configs that list a mirror's [`Mirror::selection`].
 const SELECTED_PREFIX: &str = "_selected.";
 /// The prefix of the configs that list a mirror's [`Mirror::departed`] topics.
@@ -132,8 +136,15 @@ impl Mirror {
         configs
     }
 
-    /// Reads the result of [`Mirror::to_configs`]. Returns `None` if a field is missing or invalid.
+    /// Reads the result of [`Mirror::to_configs`]. Returns `None` if the format is newer, or if a field is missing or
+    /// invalid.
     fn from_configs(name: &str, configs: &BTreeMap<&str, &str>) -> Option<Mirror> {
+        if let Some(&format) = configs.get(FORMAT_CONFIG)
+            && format != FORMAT_VERSION
+        {
+            return None;
+        }
+
         let id = configs.get("_id")?.parse().ok()?;
         let source_cluster_id = (*configs.get("_source.cluster.id")?).to_owned();
         let mut mirror = Mirror::new(name.to_owned(), id, source_cluster_id, BTreeMap::new());
@@ -232,7 +243,7 @@ impl MirrorLink {
 }
 
 impl MetadataImage {
-    /// Returns the mirror with this name.
+    /// Returns the mirror with this name, or `None` if there is none or this release cannot read it.
     #[must_use]
     pub fn mirror(&self, name: &str) -> Option<Mirror> {
         let configs = self.configs(MIRROR_RESOURCE_TYPE, name).collect();
@@ -240,7 +251,29 @@ impl MetadataImage {
         Mirror::from_configs(name, &configs)
     }
 
-    /// Returns all mirrors, sorted by name.
+    /// Returns whether a mirror with this name exists, even if this release cannot read it.
+    #[must_use]
+    pub fn has_mirror(&self, name: &str) -> bool {
+        self.configs(MIRROR_RESOURCE_TYPE, name).next().is_some()
+    }
+
+    /// Fails if a later release has stored the mirror with this name in a form that this one cannot read. Such a mirror
+    /// must not be taken for a deleted one.
+    ///
+    /// # Errors
+    ///
+    /// Returns UNSUPPORTED_VERSION.
+    pub fn check_mirror_is_readable(&self, name: &str) -> Result<(), ApiError> {
+        if self.has_mirror(name) && self.mirror(name).is_none() {
+            let reason = format!(
+                "mirror {name} was stored by a later release of Thalweg; upgrade this node"
+            );
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
+        }
+        Ok(())
+    }
+
+    /// Returns all mirrors that this release can read, sorted by name.
     pub fn mirrors(&self) -> impl Iterator<Item = Mirror> {
         self.config_resources(MIRROR_RESOURCE_TYPE)
             .filter_map(|name| self.mirror(name))
@@ -281,7 +314,7 @@ impl MetadataImage {
     pub(crate) fn has_deleted_mirror(&self, topic_id: Uuid) -> bool {
         let name = self.mirror_link(topic_id).and_then(|link| link.mirror);
 
-        name.is_some_and(|name| self.mirror(&name).is_none())
+        name.is_some_and(|name| !self.has_mirror(&name))
     }
 
     /// Returns the topics that a mirror keeps read-only.
@@ -294,5 +327,51 @@ impl MetadataImage {
             .filter_map(|id| self.topics().by_id(id.parse().ok()?));
         let linked = topics.filter_map(|topic| Some((topic, self.mirror_link(topic.id())?)));
         linked.filter(move |(_, link)| link.mirror.as_deref() == Some(mirror))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MIRROR_RESOURCE_TYPE, MetadataImage, Mirror};
+    use std::collections::BTreeMap;
+    use types::Uuid;
+
+    fn image_with_mirror(key: &str, value: &str) -> MetadataImage {
+        let mirror = Mirror::new(
+            "m".to_owned(),
+            Uuid(7),
+            "source".to_owned(),
+            BTreeMap::new(),
+        );
+        let mut configs = mirror.to_configs();
+        configs.insert(key.to_owned(), value.to_owned());
+
+        let mut image = MetadataImage::default();
+        for (name, value) in configs {
+            let record = protocol::messages::config_record::ConfigRecord {
+                resource_type: MIRROR_RESOURCE_TYPE,
+                resource_name: "m".into(),
+                name: name.into(),
+                value: Some(value.into()),
+                ..Default::default()
+            };
+            image.apply(&record.into(), &mut crate::MetadataChanges::default());
+        }
+        image
+    }
+
+    #[test]
+    fn mirror_of_a_later_release_is_unreadable_but_not_deleted() {
+        for (key, value) in [("_format", "2"), ("_state", "a-new-state")] {
+            let image = image_with_mirror(key, value);
+
+            assert_eq!(image.mirror("m"), None);
+            assert!(image.has_mirror("m"));
+            assert!(image.check_mirror_is_readable("m").is_err());
+            assert!(image.check_mirror_is_readable("missing").is_ok());
+        }
+
+        let current = image_with_mirror("_format", "1");
+        assert!(current.check_mirror_is_readable("m").is_ok());
     }
 }

@@ -6,7 +6,7 @@ use crate::cluster::{MirrorError, check_code};
 use crate::manager::MirrorManager;
 use crate::timing::LOCAL_TIMEOUT;
 use config::keys;
-use metadata::{MIRROR_STATE_TOPIC, MetadataImage};
+use metadata::{MIRROR_RESOURCE_TYPE, MIRROR_STATE_TOPIC, MetadataImage, Mirror};
 use mirror_coordinator::{CopiedState, OtherMirrors, StoredMirror, local_acls, local_settings};
 use node_context::{CREATE_TOPICS_VERSION, NodeContext};
 use partition::partition::{CommitGroup, Partition, WakeupSignal};
@@ -172,9 +172,9 @@ impl StateTopic {
     /// Reduces the records of deleted mirrors to the copies that still exist, and deletes those that have none.
     pub(super) async fn prune_deleted_mirrors(&self) -> Result<(), MirrorError> {
         let image = self.context.image();
-        let existing: BTreeSet<Uuid> = image.mirrors().map(|mirror| mirror.id).collect();
+        let existing = mirrors_by_id(&image)?;
         let mut deleted = Vec::from_iter(self.copied.borrow().keys().copied());
-        deleted.retain(|id| !existing.contains(id));
+        deleted.retain(|id| !existing.contains_key(id));
         if deleted.is_empty() {
             return Ok(());
         }
@@ -251,6 +251,16 @@ impl StateTopic {
             }
         }
     }
+}
+
+/// Returns all mirrors. Fails if this release cannot read one, because the progress of a mirror that is missing from
+/// the result is deleted.
+pub(super) fn mirrors_by_id(image: &MetadataImage) -> Result<BTreeMap<Uuid, Mirror>, MirrorError> {
+    for name in image.config_resources(MIRROR_RESOURCE_TYPE) {
+        image.check_mirror_is_readable(name)?;
+    }
+
+    Ok(image.mirrors().map(|mirror| (mirror.id, mirror)).collect())
 }
 
 /// Adds the records of `batch` to `values`.
