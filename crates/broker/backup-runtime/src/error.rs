@@ -42,7 +42,15 @@ impl BackupError {
     /// Returns whether a backup cannot be read with this configuration, however often that is tried.
     pub(crate) fn is_unreadable_backup(&self) -> bool {
         let is_refused = matches!(self, BackupError::Unencrypted(_) | BackupError::Rejected(_));
-        is_refused || self.is_damage() || self.lacks_key_pair()
+        let is_too_new = matches!(
+            self,
+            BackupError::Store(RemoteStorageError::Corrupt {
+                source: ObjectDecodeError::NewerFormat(_),
+                ..
+            })
+        );
+
+        is_refused || is_too_new || self.is_damage() || self.lacks_key_pair()
     }
 
     /// Returns whether an object is missing or corrupt. An unreachable store or a missing key pair is not damage, and

@@ -35,6 +35,11 @@ pub enum ObjectDecodeError {
     /// An object that is not part of a segment, such as a backup, cannot be decoded.
     #[error("the object is corrupt: {0}")]
     Document(&'static str),
+    /// A later release has written the object, with this format version.
+    #[error(
+        "the object has format version {0}; use the release of Thalweg that wrote it, or a later one"
+    )]
+    NewerFormat(u64),
     /// The segment was encrypted with a key pair that this node does not have.
     #[error("the object is encrypted with key {0}, which this node does not have")]
     Encrypted(String),

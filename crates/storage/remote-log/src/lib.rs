@@ -28,7 +28,7 @@ pub use records::{
 };
 pub use remote_log::{RemoteCoverage, RemoteLog, SegmentPrefix};
 pub use segment::{RemoteSegment, SegmentState};
-pub use topic_definition::TopicDefinition;
+pub use topic_definition::{TopicDefinition, TopicDefinitionError};
 
 /// The internal topic that records which segments are in remote storage.
 pub const METADATA_TOPIC: &str = "__remote_log_metadata";

@@ -1,7 +1,7 @@
 //! Documents: objects that are written and read whole, such as cluster backups.
 //!
 //! A document is one line of JSON with its size, checksum and encrypted data key, followed by its contents, which are
-//! compressed with zstd and then encrypted.
+//! compressed with zstd and then encrypted. A fourth value in that line is the format version, which is 1 without it.
 
 use super::{DataKey, RemoteSegmentStore, RemoteStorageError, parse_object_path, with_timeout};
 use crate::settings::Backend;
@@ -11,6 +11,11 @@ use remote_log::layout::{self, Encryption, Manifest, ObjectDecodeError};
 
 /// The maximum size of a document, both stored and decoded.
 pub const MAX_DOCUMENT_BYTES: usize = 256 << 20;
+
+/// The highest format version that this release reads.
+const FORMAT_VERSION: u64 = 1;
+/// The index of the format version in a document's first line.
+const VERSION_INDEX: usize = 3;
 
 /// The JSON array in a document's first line: the decoded size, the CRC-32C of the stored body, and the data key.
 type DocumentHeader = (usize, u32, Option<Encryption>);
@@ -84,7 +89,8 @@ impl RemoteSegmentStore {
     ///
     /// # Errors
     ///
-    /// Fails on an object store error, if the document is missing or corrupt, or if this node lacks its key pair.
+    /// Fails on an object store error, if the document is missing, corrupt or too new, or if this node lacks its key
+    /// pair.
     pub async fn get_document(&self, key: &str) -> Result<Document, RemoteStorageError> {
         let object = self.get_object(key).await?;
         let decoded = self.decode_document(&object).await;
@@ -125,6 +131,8 @@ impl RemoteSegmentStore {
         let mut parts = object.splitn(2, |byte| *byte == b'\n');
 
         let header = parts.next().unwrap_or_default();
+        check_format_version(header)?;
+
         let parsed = serde_json::from_slice::<DocumentHeader>(header);
         let Ok((len @ 0..=MAX_DOCUMENT_BYTES, checksum, encryption)) = parsed else {
             return Err(ObjectDecodeError::Document("its header is invalid"));
@@ -146,5 +154,16 @@ impl RemoteSegmentStore {
             contents,
             is_encrypted: encryption.is_some(),
         })
+    }
+}
+
+/// Fails if a document's first line states a newer format. Such a document must not count as damaged, because the
+/// objects that a damaged backup refers to are deleted.
+fn check_format_version(header: &[u8]) -> Result<(), ObjectDecodeError> {
+    let values: serde_json::Value = serde_json::from_slice(header).unwrap_or_default();
+
+    match values[VERSION_INDEX].as_u64() {
+        Some(version) if version > FORMAT_VERSION => Err(ObjectDecodeError::NewerFormat(version)),
+        Some(_) | None => Ok(()),
     }
 }

@@ -686,3 +686,22 @@ fn objects_of_two_attempts_with_the_same_data_key_are_interchangeable() {
         assert!(len == file.0.len() && read == file.0);
     });
 }
+
+#[test]
+fn document_of_a_later_release_is_too_new_rather_than_damaged() {
+    block_on(async {
+        let scratch = TempDir::new("stores");
+        let (store, _) = open_store_and_reader(StoreSettings::for_dir(&*scratch));
+        std::fs::write(scratch.join("doc"), "[0,0,null,2,\"new\"]\nbody").unwrap();
+
+        let error = store.get_document("doc").await.map(drop).unwrap_err();
+
+        let RemoteStorageError::Corrupt { source, .. } = error else {
+            panic!("{error}");
+        };
+        assert_eq!(
+            source,
+            remote_log::layout::ObjectDecodeError::NewerFormat(2)
+        );
+    });
+}

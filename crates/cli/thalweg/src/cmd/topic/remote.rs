@@ -4,7 +4,7 @@ use admin_tools::remote_segments::remote_metadata_partitions;
 use cli_common::output::Failure;
 use client::{Client, Isolation, read_to_end};
 use record::RecordView;
-use remote_log::{METADATA_TOPIC, RemoteLog, RemoteSegment, TopicDefinition};
+use remote_log::{METADATA_TOPIC, RemoteLog, RemoteSegment, TopicDefinition, TopicDefinitionError};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use types::Uuid;
@@ -18,7 +18,7 @@ pub(super) struct TopicRemoteSegments {
     pub(super) logs: BTreeMap<i32, RemoteLog>,
     /// The topic's partition count, replication factor and configs. `None` if all of its segments were uploaded by
     /// Apache Kafka, which does not record these values.
-    pub(super) definition: Option<TopicDefinition>,
+    pub(super) definition: Option<Result<TopicDefinition, TopicDefinitionError>>,
 }
 
 impl TopicRemoteSegments {
@@ -70,9 +70,13 @@ fn apply_metadata_record(
     let header = record
         .headers()
         .find(|(name, _)| name == TopicDefinition::HEADER_KEY);
-    if let Some((_, Some(json))) = header
-        && let Some(definition) = TopicDefinition::from_json(json)
-    {
-        segments.definition = Some(definition);
+    let Some((_, Some(json))) = header else {
+        return;
+    };
+
+    match TopicDefinition::from_json(json) {
+        // No broker has written this value, so the previous definition still applies.
+        Err(TopicDefinitionError::Malformed) => {}
+        definition => segments.definition = Some(definition),
     }
 }

@@ -36,8 +36,8 @@ impl DeletedTopic {
         };
 
         match &self.remote_segments.definition {
-            Some(definition) => definition.partitions.max(implied_count),
-            None => implied_count,
+            Some(Ok(definition)) => definition.partitions.max(implied_count),
+            Some(Err(_)) | None => implied_count,
         }
     }
 
@@ -237,7 +237,7 @@ async fn create_restore_target(admin: &Admin, name: &str, id: Option<Uuid>) -> R
         replicas,
         mut configs,
         ..
-    } = definition_or_default(&topic);
+    } = definition_or_default(&topic)?;
     let origin = RestoreSource {
         origin: RestoreOrigin::DeletedTopic(topic.id),
         leader_epoch: topic.next_epoch(),
@@ -281,9 +281,10 @@ async fn create_on_available_brokers(
 }
 
 /// Returns the recorded definition of a deleted topic. If there is none, warns and returns one that uses the defaults.
-fn definition_or_default(topic: &DeletedTopic) -> TopicDefinition {
+/// Fails if it is too new, because the default retention could delete the restored records.
+fn definition_or_default(topic: &DeletedTopic) -> Result<TopicDefinition, Failure> {
     if let Some(definition) = &topic.remote_segments.definition {
-        return definition.clone();
+        return definition.clone().map_err(Failure::msg);
     }
 
     let name = &topic.remote_segments.topic;
@@ -291,11 +292,11 @@ fn definition_or_default(topic: &DeletedTopic) -> TopicDefinition {
         "cannot restore the configs of {name} because its segments were uploaded by Apache Kafka, which does not \
          record them; set the configs manually"
     );
-    TopicDefinition {
+    Ok(TopicDefinition {
         partitions: 0,
         replicas: -1,
         configs: BTreeMap::new(),
-    }
+    })
 }
 
 /// Waits until every partition of the new topic is online, which means it has adopted the old topic's segments.
