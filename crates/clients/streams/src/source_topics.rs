@@ -143,13 +143,23 @@ impl SourceTopicIds {
 
 impl SavedTopicIds {
     /// Returns `None` if the file is missing or invalid, for example because a power loss has left it empty.
+    /// Fails if a later release has written it.
     fn read(path: &Path) -> std::io::Result<Option<SavedTopicIds>> {
         let text = match std::fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             text => text?,
         };
 
-        match serde_json::from_slice::<SavedTopicIds>(&text) {
+        let json: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+        if let Some(version) = json["version"].as_u64()
+            && version > u64::from(FILE_VERSION)
+        {
+            return Err(std::io::Error::other(format!(
+                "it has format version {version}, which needs a later release of Thalweg"
+            )));
+        }
+
+        match serde_json::from_value::<SavedTopicIds>(json) {
             Ok(saved) if saved.version == FILE_VERSION => Ok(Some(saved)),
             _ => {
                 let path = path.display();
@@ -196,4 +206,26 @@ fn may_be_mirrored(original: &BTreeMap<String, Uuid>, metadata: &ClusterMetadata
         let topic = metadata.topics.get(name);
         topic.is_some_and(|topic| topic.generation() > 0)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeMap, FILE_NAME, SourceTopicIds};
+    use test_util::TempDir;
+
+    #[test]
+    fn topic_ids_of_a_later_release_are_kept_and_damaged_ones_are_replaced() {
+        let scratch = TempDir::new("topic-ids");
+        let path = scratch.join(FILE_NAME);
+        let save_over = |contents: &str| {
+            std::fs::write(&path, contents).expect("the file should be written");
+            let saved = SourceTopicIds(BTreeMap::new()).check_and_save(&scratch, &BTreeMap::new());
+
+            let after = std::fs::read_to_string(&path).expect("the file should exist");
+            (saved.is_ok(), after == contents)
+        };
+
+        assert_eq!(save_over(r#"{"version":2}"#), (false, true));
+        assert_eq!(save_over(r#"{"vers"#), (true, false));
+    }
 }

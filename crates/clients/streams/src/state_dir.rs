@@ -12,6 +12,11 @@ use types::{SeededRng, Uuid};
 /// The maximum number of processes of one application on one machine. Exceeding it is assumed to be a mistake.
 const MAX_PROCESSES: usize = 1000;
 
+/// The file with the version of the format of all files and stores in a state directory. A directory without it has
+/// version 1, so this release does not write it.
+const FORMAT_FILE: &str = "format-version";
+const FORMAT_VERSION: &str = "1";
+
 pub(crate) struct StateDir {
     path: PathBuf,
     process: Uuid,
@@ -52,14 +57,18 @@ impl StateDir {
             .open(path.join("lock"))?;
 
         match lock.try_lock() {
-            Ok(()) => Ok(Some(StateDir {
-                path: path.to_owned(),
-                process: process_id(&path.join("process"))?,
-                _lock: lock,
-            })),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(error)) => Err(error),
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => return Ok(None),
+            Err(TryLockError::Error(error)) => return Err(error),
         }
+
+        check_format_version(path)?;
+
+        Ok(Some(StateDir {
+            path: path.to_owned(),
+            process: process_id(&path.join("process"))?,
+            _lock: lock,
+        }))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -69,6 +78,22 @@ impl StateDir {
     /// Returns the process ID used with the group and the transaction coordinator. It is stable across restarts.
     pub(crate) fn process_id(&self) -> Uuid {
         self.process
+    }
+}
+
+/// Fails if a later release has changed the format of the state directory `dir`. This release would take its stores for
+/// damaged ones and delete them.
+fn check_format_version(dir: &Path) -> std::io::Result<()> {
+    let text = match std::fs::read_to_string(dir.join(FORMAT_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        text => text?,
+    };
+
+    match text.trim() {
+        FORMAT_VERSION => Ok(()),
+        version => Err(std::io::Error::other(format!(
+            "it has format version {version}, which needs a later release of Thalweg"
+        ))),
     }
 }
 
@@ -114,5 +139,19 @@ mod tests {
         let again = StateDir::lock_first_free(&scratch, "app")
             .expect("the first state directory should be locked again");
         assert_eq!((again.path(), again.process_id()), (&*path, process));
+    }
+
+    #[test]
+    fn state_directory_of_a_later_release_is_refused() {
+        let scratch = TempDir::new("state-dir");
+        let dir = scratch.join("app/0");
+        std::fs::create_dir_all(&dir).expect("the directory should be created");
+        std::fs::write(dir.join("format-version"), "2\n").expect("the version should be written");
+
+        let locked = StateDir::lock_first_free(&scratch, "app").map(drop);
+
+        let error = locked.expect_err("the directory should be refused");
+        assert!(error.to_string().contains("format version 2"), "{error}");
+        assert!(!dir.join("process").exists());
     }
 }

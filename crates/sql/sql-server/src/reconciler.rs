@@ -102,6 +102,12 @@ impl Reconciler {
         let terminated: Vec<_> = self.applied.extract_if(.., is_terminated).collect();
 
         for (id, applied) in terminated {
+            // The query still exists, and servers of a later release continue from its state.
+            if stored.newer_queries.contains(&id) {
+                self.queries.stop(&id);
+                continue;
+            }
+
             match origins.clearance(&applied.query) {
                 // A mirror never passes on a deletion, because its copy may be all that remains after a mistake.
                 Clearance::ReadOnly(_) => self.queries.stop(&id),

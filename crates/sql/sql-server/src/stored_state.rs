@@ -8,6 +8,9 @@
 //!
 //! No record depends on another record. The topic can therefore be compacted, and neither a later statement nor a later
 //! version can change how a running query stores its state.
+//!
+//! A record that a later release has written is neither replaced nor taken for a deletion. See
+//! `docs/internals/formats.md`.
 
 use crate::error::Error;
 use crate::permissions::User;
@@ -30,6 +33,10 @@ const RECORD_BYTES_MAX: usize = 1_000_000;
 /// corresponding config of share groups (KIP-1191).
 const COPY_DEAD_LETTERS: &str = "errors.deadletterqueue.copy.record.enable";
 
+/// The highest value of a stored query's field `version` that this release reads. A query without the field has
+/// version 1.
+const QUERY_FORMAT_VERSION: u64 = 1;
+
 /// The key and value of a command topic record. A value of `None` is a tombstone.
 pub(crate) type CommandRecord = (String, Option<String>);
 
@@ -38,6 +45,8 @@ pub(crate) type CommandRecord = (String, Option<String>);
 enum RecordError {
     #[error("the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}")]
     TooLarge { bytes: usize },
+    #[error("the query has format version {0}, which needs a later release of Thalweg")]
+    NewerQuery(u64),
     #[error("unknown record key")]
     UnknownKey,
     #[error(transparent)]
@@ -286,6 +295,19 @@ impl StoredQuery {
         &self.settings
     }
 
+    /// Parses the value of a query's record, unless a later release has written it in a newer format.
+    fn from_json(text: &str) -> Result<StoredQuery, RecordError> {
+        let json: serde_json::Value = serde_json::from_str(text)?;
+
+        if let Some(version) = json["version"].as_u64()
+            && version > QUERY_FORMAT_VERSION
+        {
+            return Err(RecordError::NewerQuery(version));
+        }
+
+        Ok(serde_json::from_value(json)?)
+    }
+
     pub(crate) fn to_record(&self) -> CommandRecord {
         let value = serde_json::to_string(self).expect("strings should serialize to JSON");
         (format!("query/{}", self.id), Some(value))
@@ -301,6 +323,10 @@ pub(crate) struct StoredState {
     pub(crate) owners: BTreeMap<String, String>,
     /// The record keys of the sources and types that only their owners can refer to.
     pub(crate) private_keys: BTreeSet<String>,
+    /// The IDs of the queries that a later release has stored in a newer format. They are not in `queries`.
+    pub(crate) newer_queries: BTreeSet<String>,
+    /// The keys of the records that could not be loaded, such as declarations with the syntax of a later release.
+    unreadable_keys: BTreeSet<String>,
     /// The size of each record in bytes, by its key.
     record_sizes: BTreeMap<String, usize>,
 }
@@ -313,6 +339,8 @@ impl StoredState {
             queries: BTreeMap::new(),
             owners: BTreeMap::new(),
             private_keys: BTreeSet::new(),
+            newer_queries: BTreeSet::new(),
+            unreadable_keys: BTreeSet::new(),
             record_sizes: BTreeMap::new(),
         }
     }
@@ -360,11 +388,13 @@ impl StoredState {
     ///
     /// # Errors
     ///
-    /// Returns an error if a record is too large for the command topic, or if it would fail to load when the topic is
-    /// replayed.
+    /// Returns an error if a record is too large for the command topic, if it would fail to load when the topic is
+    /// replayed, or if it could harm what a later release has stored.
     pub(crate) fn with_records(&self, records: &[CommandRecord]) -> Result<StoredState, Error> {
         let mut next = self.clone();
         for (key, value) in records {
+            self.check_is_writable(key)?;
+
             let bytes = key.len() + value.as_ref().map_or(0, String::len);
             let loaded = if bytes > RECORD_BYTES_MAX {
                 Err(RecordError::TooLarge { bytes })
@@ -381,13 +411,38 @@ impl StoredState {
         Ok(next)
     }
 
-    /// Applies a record. A record that cannot be interpreted, such as one written by a newer version, is skipped with a
-    /// warning.
+    /// Fails if the record under `key` could not be loaded. Fails for every key while a query is too new, because the
+    /// streams and tables that it depends on are unknown.
+    fn check_is_writable(&self, key: &str) -> Result<(), Error> {
+        if let Some(id) = self.newer_queries.first() {
+            return Err(Error::other(format!(
+                "the catalog is read-only: a later release of Thalweg has stored query {id}; upgrade this server"
+            )));
+        }
+
+        if self.unreadable_keys.contains(key) {
+            return Err(Error::other(format!(
+                "this statement would replace the record {key} of {COMMAND_TOPIC}, which this release of Thalweg \
+                 cannot read; upgrade this server, or use another name"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Applies a record. A record that cannot be interpreted, such as one written by a later release, is skipped with a
+    /// warning, and no statement can replace it.
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         let key = text(key);
+
+        self.unreadable_keys.remove(key);
         if let Err(reason) = self.load_record(key, value.map(text)) {
             tracing::warn!("skipping record {key} of {COMMAND_TOPIC}: {reason}");
+
+            // A tombstone leaves nothing to protect.
+            if value.is_some() {
+                self.unreadable_keys.insert(key.to_owned());
+            }
         }
     }
 
@@ -429,13 +484,20 @@ impl StoredState {
     }
 
     fn load_query(&mut self, id: &str, json: Option<&str>) -> Result<(), RecordError> {
+        self.newer_queries.remove(id);
         let Some(json) = json else {
             self.queries.remove(id);
             return Ok(());
         };
 
-        let query: StoredQuery = serde_json::from_str(json)?;
-        self.queries.insert(id.to_owned(), Arc::new(query));
+        let parsed = StoredQuery::from_json(json);
+        if let Err(RecordError::NewerQuery(_)) = parsed {
+            // The previous definition must not keep running on state that the new one has taken over.
+            self.queries.remove(id);
+            self.newer_queries.insert(id.to_owned());
+        }
+
+        self.queries.insert(id.to_owned(), Arc::new(parsed?));
         Ok(())
     }
 
@@ -629,5 +691,26 @@ mod tests {
                 .to_string()
                 .contains("is incompatible with this version")
         );
+    }
+
+    #[test]
+    fn records_of_a_later_release_are_never_replaced() {
+        let declare = |name: &str| {
+            let statement = format!("CREATE TYPE {name} AS STRUCT<x INT>");
+            [(format!("type/{name}"), Some(statement))]
+        };
+        let mut state = StoredState::new(Arc::new(TestRegistry::default()));
+
+        state.apply(b"type/P", Some(b"CREATE TYPE P AS A NEW KIND OF TYPE"));
+        assert!(state.with_records(&declare("P")).is_err());
+        assert!(state.with_records(&declare("Q")).is_ok());
+
+        state.apply(b"query/CSAS_1", Some(br#"{"version":2}"#));
+        assert!(state.newer_queries.contains("CSAS_1"));
+        assert!(state.with_records(&declare("Q")).is_err());
+
+        state.apply(b"query/CSAS_1", None);
+        state.apply(b"type/P", None);
+        assert!(state.with_records(&declare("P")).is_ok());
     }
 }
