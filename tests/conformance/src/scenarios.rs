@@ -46,6 +46,7 @@ mod port_security;
 mod postgres_comparison;
 mod record_commands;
 mod record_formats;
+mod released_data;
 mod rolling_migration;
 mod rust_client;
 mod salvage;
@@ -352,6 +353,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("http_services_serve_openapi_and_server_sent_events", http::sse_and_openapi),
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),
     ("cluster_is_restored_from_s3_after_losing_every_disk", cluster_restore::survives_loss_of_all_disks),
+    ("data_of_every_release_still_opens", released_data::still_opens),
     ("tiered_records_are_read_from_azure", tiered_storage::works_with_azure),
     ("http_rest_proxy_survives_request_timeouts_and_topic_recreation", http::rest_state_outlives_requests),
     (
