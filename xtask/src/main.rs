@@ -44,13 +44,13 @@ usage: cargo xtask TASK [ARGUMENT..]
                     certificates, containers, kubernetes, claims, mutants
   comparisons:      diff, migration, kafka-tests, kafka-release, sql-diff, view-diff, view-tpch, bench,
                     measurements
-  other checks:     advisories, workflows
+  other checks:     advisories, macos, workflows
   generated files:  codegen, book, console-libraries
   packages, tools:  package, peers
 
 CONTRIBUTING.md describes each task.";
 
-const TASKS_WITHOUT_ARGUMENTS: [&str; 9] = [
+const TASKS_WITHOUT_ARGUMENTS: [&str; 10] = [
     "advisories",
     "book",
     "ci",
@@ -58,6 +58,7 @@ const TASKS_WITHOUT_ARGUMENTS: [&str; 9] = [
     "kafka-release",
     "kubernetes",
     "libraries",
+    "macos",
     "peers",
     "workflows",
 ];
@@ -132,6 +133,7 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "measurements" => run_harness("conformance", &["--measurements"]),
 
         "advisories" => dependency_policy::check(&steps, &["advisories"]),
+        "macos" => package::check_for_macos(root),
         "workflows" => lint_workflows(root),
 
         "codegen" => codegen::run(root, words.contains(&"--check")),

@@ -20,7 +20,7 @@ mod sbom;
 mod test_broker;
 mod toolchain;
 
-pub(crate) use toolchain::{Architecture, compile};
+pub(crate) use toolchain::{Architecture, check_for_macos, compile};
 
 use crate::process;
 use image::Image;

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The published crates that the starter project uses: the client and streams libraries and their dependencies.
-const STARTER_PROJECT_CRATES: [&str; 11] = [
+const STARTER_PROJECT_CRATES: [&str; 12] = [
     "thalweg-auth",
     "thalweg-authorizer",
     "thalweg-channel",
     "thalweg-client",
     "thalweg-config",
+    "thalweg-platform",
     "thalweg-protocol",
     "thalweg-record",
     "thalweg-streams",

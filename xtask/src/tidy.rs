@@ -1,5 +1,5 @@
 //! Repository checks that the compiler does not perform: crate layering, import cycles, file and function lengths, test
-//! conventions, and paths in the docs.
+//! conventions, Linux-only calls, and paths in the docs.
 //!
 //! Each rule is a pure function from text to [`Finding`]s, with tests for what it must catch and what it must allow.
 //! The checks use git to list files and Cargo to list dependencies, and never change any file.
@@ -10,6 +10,7 @@ mod dependency_features;
 mod docs;
 mod import_cycles;
 mod length_limits;
+mod linux_calls;
 mod manifests;
 mod rust_scanner;
 
@@ -53,6 +54,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     for file in &files {
         findings.extend(length_limits::check(file));
         findings.extend(conventions::check(file));
+        findings.extend(linux_calls::check(file));
         findings.extend(manifests::check(file));
     }
     findings.extend(dependency_features::check(root)?);

@@ -334,7 +334,7 @@ pub(super) static PARTS: [Part; 34] = [
     },
     Part {
         name: "plain-cargo",
-        description: "Cargo's own test, Clippy and documentation commands on the whole workspace",
+        description: "Cargo's own test, Clippy and documentation commands, and a check for macOS",
         build: Build::Own,
         schedule: Schedule::Once,
         commands: |Round { seed, .. }| {
@@ -344,6 +344,7 @@ pub(super) static PARTS: [Part; 34] = [
                 "RUSTDOCFLAGS='-D warnings' \
                  cargo doc --workspace --no-deps --lib --document-private-items"
                     .into(),
+                "cargo xtask macos".into(),
             ]
         },
     },

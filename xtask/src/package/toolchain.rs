@@ -13,6 +13,15 @@ pub(super) const GLIBC_VERSION: &str = "2.28";
 const TOOLCHAIN_DIR: &str = "target/tools/builder";
 const TOOLCHAIN_REQUIREMENTS: &str = "packaging/builder.txt";
 
+const MACOS_TARGET: &str = "aarch64-apple-darwin";
+/// The packages that must compile for macOS. The other published libraries are their dependencies.
+const MACOS_PACKAGES: [&str; 4] = [
+    "thalweg",
+    "thalweg-schema-client",
+    "thalweg-streams",
+    "thalweg-test-broker",
+];
+
 /// A processor architecture for which we build packages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Architecture {
@@ -54,10 +63,7 @@ impl Architecture {
 /// Compiles the executables that the packages contain, and returns their directory.
 pub(crate) fn compile(root: &Path, architecture: Architecture) -> Result<PathBuf, String> {
     let target = architecture.target();
-    let installed = process::run_for_stdout(root, &["rustup", "target", "list", "--installed"])?;
-    if !installed.lines().any(|line| line == target) {
-        process::run(root, &["rustup", "target", "add", target])?;
-    }
+    install_target(root, target)?;
 
     let target_option = format!("--target={target}.{GLIBC_VERSION}");
     let mut build = vec!["cargo", "zigbuild", &target_option, "--profile=dist"];
@@ -70,6 +76,29 @@ pub(crate) fn compile(root: &Path, architecture: Architecture) -> Result<PathBuf
     process::run_with_env(root, &build, &[("PATH", &path)])?;
 
     Ok(target_dir().join(target).join("dist"))
+}
+
+/// Checks that the CLI and the libraries compile for macOS. Nothing is linked, so this needs no Apple SDK.
+pub(crate) fn check_for_macos(root: &Path) -> Result<(), String> {
+    install_target(root, MACOS_TARGET)?;
+
+    let mut check = vec!["cargo-zigbuild", "check", "--locked", "--keep-going"];
+    check.extend(["--target", MACOS_TARGET]);
+    for name in MACOS_PACKAGES {
+        check.extend(["--package", name]);
+    }
+
+    let path = path_with_toolchain(root)?;
+    process::run_with_env(root, &check, &[("PATH", &path)])
+}
+
+fn install_target(root: &Path, target: &str) -> Result<(), String> {
+    let installed = process::run_for_stdout(root, &["rustup", "target", "list", "--installed"])?;
+    if installed.lines().any(|line| line == target) {
+        return Ok(());
+    }
+
+    process::run(root, &["rustup", "target", "add", target])
 }
 
 /// Returns a `PATH` that has the compiler and linker. Installs them unless they are cached or already on the `PATH`.

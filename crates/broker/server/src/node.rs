@@ -24,7 +24,6 @@ mod startup_checks;
 mod state;
 mod stepped_node;
 mod stop_signal;
-pub(crate) mod thread_priority;
 mod threads;
 mod unclean_recovery;
 mod worker_pools;

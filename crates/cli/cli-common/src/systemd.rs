@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::io;
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -22,7 +21,7 @@ pub fn notify(state: &str) {
 
 fn send_to_socket(socket: &OsStr, state: &str) -> io::Result<()> {
     let address = match socket.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => platform::abstract_socket_address(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?
@@ -34,15 +33,14 @@ fn send_to_socket(socket: &OsStr, state: &str) -> io::Result<()> {
 mod tests {
     use super::{READY, send_to_socket};
     use std::ffi::OsString;
-    use std::os::linux::net::SocketAddrExt;
-    use std::os::unix::net::{SocketAddr, UnixDatagram};
+    use std::os::unix::net::UnixDatagram;
 
     #[test]
     fn notification_is_sent_to_both_filesystem_and_abstract_unix_sockets() {
         let dir = test_util::TempDir::new("notify");
         let path = dir.join("socket");
         let name = format!("thalweg-test-{}", std::process::id());
-        let abstract_name = SocketAddr::from_abstract_name(&name)
+        let abstract_name = platform::abstract_socket_address(name.as_bytes())
             .expect("the abstract socket name should be valid");
         for (listener, socket) in [
             (UnixDatagram::bind(&path), path.into_os_string()),

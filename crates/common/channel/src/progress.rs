@@ -92,26 +92,13 @@ impl UploadMonitor {
 }
 
 /// Returns the number of bytes in the socket's send buffer, or 0 if the kernel does not report it.
-#[cfg(target_os = "linux")]
-#[expect(
-    unsafe_code,
-    reason = "needed for the SIOCOUTQ ioctl, which rustix lacks"
-)]
+#[cfg(unix)]
 fn unacknowledged_bytes(socket: &TcpStream) -> u64 {
-    use std::os::fd::AsRawFd;
-
-    let mut bytes: libc::c_int = 0;
-    // SAFETY: this ioctl writes one `int` through the pointer, which refers to `bytes`.
-    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
-    if result == 0 {
-        u64::try_from(bytes).unwrap_or(0)
-    } else {
-        0
-    }
+    platform::unacknowledged_bytes(std::os::fd::AsFd::as_fd(socket))
 }
 
 /// Returns 0, so that a byte counts as acknowledged once it is written to the socket.
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(unix))]
 fn unacknowledged_bytes(_socket: &TcpStream) -> u64 {
     0
 }

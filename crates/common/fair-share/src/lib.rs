@@ -10,7 +10,6 @@
 
 mod account;
 mod budget;
-mod os_thread;
 mod tasks;
 mod threads;
 mod turns;

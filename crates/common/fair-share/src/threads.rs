@@ -12,8 +12,8 @@
 //! lease is dropped.
 
 use crate::account::Account;
-use crate::os_thread::OsThread;
 use parking_lot::Mutex;
+use platform::OsThread;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Weak};

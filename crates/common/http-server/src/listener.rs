@@ -253,7 +253,7 @@ impl Listener {
 fn configure_socket(socket: &tokio::net::TcpStream) -> io::Result<()> {
     // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgment of the previous one.
     socket.set_nodelay(true)?;
-    SockRef::from(socket).set_tcp_notsent_lowat(MAX_UNSENT_BYTES)?;
+    platform::limit_unsent_bytes(socket.as_fd(), MAX_UNSENT_BYTES)?;
     SockRef::from(socket).set_tcp_keepalive(
         &TcpKeepalive::new()
             .with_time(TCP_KEEPALIVE_IDLE_TIME)

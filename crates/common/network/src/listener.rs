@@ -14,6 +14,7 @@ use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -203,13 +204,13 @@ pub struct Acceptor {
 /// as sending the segment (docs/internals/hot-path.md). Pacing cannot be turned off once a connection has started it,
 /// so the algorithm must be changed before connections are accepted.
 fn disable_pacing(socket: &socket2::Socket) -> Option<Arc<[u8]>> {
-    let padded_name = socket.tcp_congestion().ok()?;
+    let padded_name = platform::congestion_control(socket.as_fd()).ok()?;
     let name = padded_name.split(|byte| *byte == 0).next()?;
     if !name.starts_with(BBR_CONGESTION_CONTROL_PREFIX) {
         return None;
     }
 
-    socket.set_tcp_congestion(UNPACED_CONGESTION_CONTROL).ok()?;
+    platform::set_congestion_control(socket.as_fd(), UNPACED_CONGESTION_CONTROL).ok()?;
     Some(Arc::from(name))
 }
 
@@ -333,7 +334,7 @@ impl Acceptor {
         // The listening socket has an algorithm without pacing, which only local connections keep.
         if let Some(name) = &self.congestion_control
             && !is_local(remote, local)
-            && let Err(error) = socket.set_tcp_congestion(name)
+            && let Err(error) = platform::set_congestion_control(socket.as_fd(), name)
         {
             // Only log the failure, because a sandbox may forbid changing the congestion control algorithm. The
             // connection still works with the algorithm that it inherited from the listening socket.

@@ -8,7 +8,6 @@ mod catalog;
 mod exporter_compat;
 mod format;
 mod logs;
-mod memory_limit;
 mod metrics;
 mod otlp;
 mod rate_limit;
@@ -24,7 +23,6 @@ pub use logs::{
     LogFormat, LogLevels, ROOT_LOGGER, STATE_DUMP_LOG_TARGET, change_log_levels, init_logs,
     truncate_and_escape,
 };
-pub use memory_limit::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use metrics::{
     BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, EventLoopMetrics,
     EventLoopUsage, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit, Histogram, LabeledGauge,
@@ -32,5 +30,6 @@ pub use metrics::{
     RequestPhase, ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};
+pub use platform::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use sharded::{Sharded, ShardedCounter};
 pub use stderr::{enable_nonblocking_logging, flush_logs};

@@ -133,8 +133,10 @@ impl TlsSettings {
             versions: parse_tls_versions(&split_list(value("ssl.enabled.protocols").as_deref()))?,
             cipher_suites: split_list(value("ssl.cipher.suites").as_deref()),
             verify_hostname: true,
-            kernel_tls_enabled: value("thalweg.ssl.kernel.enable")
-                .is_some_and(|value| value.eq_ignore_ascii_case("true")),
+            kernel_tls_enabled: parse_kernel_tls(
+                value("thalweg.ssl.kernel.enable").as_deref(),
+                platform::IS_LINUX,
+            )?,
         })
     }
 
@@ -305,6 +307,17 @@ fn parse_client_auth(value: Option<&str>) -> Result<ClientAuth, ConfigError> {
             Err(format!("ssl.client.auth is {other}: expected none, requested or required").into())
         }
     }
+}
+
+/// Returns whether `thalweg.ssl.kernel.enable` is true. Fails if it is, and the system has no kernel TLS.
+fn parse_kernel_tls(value: Option<&str>, is_supported: bool) -> Result<bool, ConfigError> {
+    let is_enabled = value.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if is_enabled && !is_supported {
+        let message = "thalweg.ssl.kernel.enable is true, but kernel TLS is available only on Linux: set it to false";
+        return Err(message.to_owned().into());
+    }
+
+    Ok(is_enabled)
 }
 
 /// Returns the items of a comma-separated list, or none if the config is not set.
@@ -598,4 +611,19 @@ fn system_roots() -> Result<RootCertStore, ConfigError> {
     let _counts =
         roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));
     Ok(roots)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_kernel_tls;
+
+    #[test]
+    fn kernel_tls_is_rejected_on_a_system_without_it() {
+        assert!(parse_kernel_tls(Some("TRUE"), true).unwrap());
+        assert!(!parse_kernel_tls(Some("false"), false).unwrap());
+        assert!(!parse_kernel_tls(None, false).unwrap());
+
+        let error = parse_kernel_tls(Some("true"), false).unwrap_err();
+        assert!(error.to_string().contains("only on Linux"), "{error}");
+    }
 }

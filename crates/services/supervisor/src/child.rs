@@ -2,7 +2,7 @@
 //! parent node, and makes calls to that node.
 
 use crate::access::AccessError;
-use crate::limits::{exit_with_parent, limit_memory};
+use crate::limits::limit_memory;
 use crate::protocol::{
     EncodedFiles, HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION,
     StoredCredential, fingerprint, send,
@@ -12,11 +12,10 @@ use authorizer::{Action, Principal};
 use http_server::{Listener, ListenerLimits, MemoryBudget};
 use network::StoreFiles;
 use parking_lot::Mutex;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use platform::{exit_with_parent, receive_descriptors};
 use schema_registry::{AuthConfig, AuthzDecision, FailedLogin, ServicePort};
 use serde::de::DeserializeOwned;
-use std::io::{self, BufRead, BufReader, IoSliceMut};
-use std::mem::MaybeUninit;
+use std::io::{self, BufRead, BufReader};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -58,7 +57,7 @@ impl SupervisedProcess {
         exit_with_parent()?;
 
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let sockets = receive_sockets(&socket)?;
+        let sockets = receive_descriptors(&socket)?;
         let mut socket = BufReader::new(socket);
         let HelloMessage {
             version,
@@ -293,23 +292,4 @@ fn receive<T: DeserializeOwned>(socket: &mut BufReader<UnixStream>) -> io::Resul
     // A parse error could quote a secret, so only its category is reported.
     serde_json::from_str(&line)
         .map_err(|error| io::Error::other(format!("invalid message ({:?})", error.classify())))
-}
-
-fn receive_sockets(socket: &UnixStream) -> io::Result<Vec<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(8))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(
-        socket,
-        &mut [IoSliceMut::new(&mut [0])],
-        &mut control,
-        RecvFlags::CMSG_CLOEXEC,
-    )?;
-
-    let mut sockets = Vec::new();
-    for message in control.drain() {
-        if let RecvAncillaryMessage::ScmRights(received) = message {
-            sockets.extend(received);
-        }
-    }
-    Ok(sockets)
 }

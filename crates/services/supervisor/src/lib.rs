@@ -21,7 +21,8 @@ mod supervisor;
 
 pub use access::{AccessError, AnonymousAccess, ClusterAccess, KafkaEndpoint, LoginSettings};
 pub use child::{AttachError, NodeConnection, SupervisedProcess};
-pub use limits::{exit_with_parent, limit_memory};
+pub use limits::limit_memory;
+pub use platform::exit_with_parent;
 pub use protocol::{LaunchConfig, NodeApi};
 pub use schema_registry::ServicePort;
 pub use supervisor::{ProcessSpec, Supervisor};

@@ -10,7 +10,7 @@
 //! | backing off | the back-off ends | starting |
 //! | any | the [`Supervisor`] is dropped: SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] | stopped |
 
-use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_rss_bytes};
+use crate::limits::OUT_OF_MEMORY_STATUS;
 use crate::protocol::{
     EncodedFiles, HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec,
     RELEASE_VERSION, StoredCredential, fingerprint, send,
@@ -18,7 +18,7 @@ use crate::protocol::{
 use auth::ScramHash;
 use http_server::Listener;
 use parking_lot::{Condvar, Mutex};
-use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, sendmsg};
 use rustix::process::{Pid, Signal, kill_process};
 use schema_registry::ServicePort;
 use std::collections::BTreeMap;
@@ -171,7 +171,7 @@ impl SupervisorShared {
         let state = self.state.lock();
         let pid = state.child.as_ref().map(Child::id);
         let memory_bytes = match pid {
-            Some(pid) => anonymous_rss_bytes(pid).unwrap_or(0),
+            Some(pid) => platform::anonymous_memory_bytes(platform::Process::Id(pid)).unwrap_or(0),
             None => 0,
         };
         let failed_logins = state
@@ -488,7 +488,7 @@ fn send_hello(
         socket,
         &[IoSlice::new(&[0])],
         &mut control,
-        SendFlags::NOSIGNAL,
+        platform::SEND_NO_SIGNAL,
     )?;
 
     let ports = listeners.iter().map(|(port, listener)| PortSpec {

@@ -156,7 +156,7 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Syncs the entire file system that contains `path`.
+    /// Makes the directory `path` and everything below it durable. On Linux, this syncs its entire file system.
     ///
     /// # Errors
     ///

@@ -1,5 +1,6 @@
 //! Errors of log directories and of log operations.
 
+use rustix::io::Errno;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset};
@@ -46,8 +47,8 @@ impl DiskError {
             OutOfMemory | QuotaExceeded | StorageFull
         );
         let lacks_descriptors = matches!(
-            self.source.raw_os_error(),
-            Some(libc::EMFILE | libc::ENFILE)
+            Errno::from_io_error(&self.source),
+            Some(Errno::MFILE | Errno::NFILE)
         );
         lacks_space || lacks_descriptors
     }

@@ -32,7 +32,7 @@ pub(crate) fn read(
     // Try a direct read for large ranges. Fall back to a normal read if the file system does not support `O_DIRECT`, or
     // if the disk's blocks are larger than `BLOCK_BYTES` and it rejects the read.
     if len >= MIN_POOLED_BYTES {
-        let supports_direct_io = fcntl_setfl(file, OFlags::DIRECT).is_ok();
+        let supports_direct_io = platform::try_enable_direct_io(file);
         if supports_direct_io {
             match read_blocks(file, position, len, buffers) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {

@@ -638,18 +638,11 @@ fn advertised_host(listener: &Listener, bound: SocketAddr) -> String {
     match listener.advertised_endpoint.host.as_str() {
         // With no advertised host, Kafka always uses the system's hostname. Thalweg uses the hostname only for a
         // wildcard address. Otherwise it advertises the bound address, which is known to reach the node.
-        "" if bound.ip().is_unspecified() => hostname(),
+        "" if bound.ip().is_unspecified() => {
+            platform::hostname().unwrap_or_else(|| "localhost".to_owned())
+        }
         "" => bound.ip().to_string(),
         host => host.to_owned(),
-    }
-}
-
-fn hostname() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    if name.trim().is_empty() {
-        "localhost".to_owned()
-    } else {
-        name.trim().to_owned()
     }
 }
 

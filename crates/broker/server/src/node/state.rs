@@ -4,11 +4,7 @@ use super::Node;
 use apis::Broker;
 use log_dirs::LogDirHandle;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::atomic::Ordering;
-
-/// The directory in which Linux lists this process's threads.
-const PROC_TASK_DIR: &str = "/proc/self/task";
 
 impl Node {
     /// Returns a summary of the node's current state as lines of text. Does not block on requests or disk I/O.
@@ -29,7 +25,7 @@ impl Node {
 
         lines.push(summarize_groups(broker));
         lines.push(summarize_transactions(broker));
-        lines.push(summarize_threads(Path::new(PROC_TASK_DIR)));
+        lines.push(summarize_threads());
         lines
     }
 }
@@ -132,42 +128,12 @@ fn summarize_groups(broker: &Broker) -> String {
 }
 
 /// Lists each thread with its Linux state: R (running), S (sleeping) or D (waiting for disk).
-fn summarize_threads(dir: &Path) -> String {
-    let mut threads = Vec::new();
-    if let Ok(entries) = std::fs::read_dir(dir) {
-        for entry in entries.flatten() {
-            // The thread may have just exited.
-            let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-            threads.extend(format_thread_state(&stat));
-        }
-    }
+fn summarize_threads() -> String {
+    let mut threads = platform::thread_states();
     if threads.is_empty() {
         return "threads: not available on this system".to_owned();
     }
 
     threads.sort();
     format!("threads: {}", threads.join(", "))
-}
-
-/// Formats `17 (loop-0) S 1 ..` as `loop-0 S`.
-fn format_thread_state(stat: &str) -> Option<String> {
-    let (_, rest) = stat.split_once('(')?;
-    let (name, rest) = rest.rsplit_once(") ")?;
-    Some(format!("{name} {}", rest.split(' ').next()?))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn parses_thread_name_and_state() {
-        assert_eq!(
-            super::format_thread_state("17 (loop-0) S 1 17 0").as_deref(),
-            Some("loop-0 S")
-        );
-        assert_eq!(
-            super::format_thread_state("17 (a) b (c) R 1").as_deref(),
-            Some("a) b (c R")
-        );
-        assert_eq!(super::format_thread_state(""), None);
-    }
 }

@@ -1,5 +1,6 @@
 //! A node's threads: what each one runs and how it stops. `node.rs` starts and joins them in order.
 
+use super::Node;
 use super::auto_balancing::{BalancerTask, LoadReporter};
 use super::heartbeat::HeartbeatThreadState;
 use super::housekeeping::{HousekeepingState, remove_deleted_files};
@@ -7,7 +8,6 @@ use super::lifecycle::RegistrationRequests;
 use super::on_demand_threads::OnDemandThread;
 use super::pending_listeners::PendingListeners;
 use super::worker_pools::PoolSchedule;
-use super::{Node, thread_priority};
 use crate::node::interval::SHORT_TICK_INTERVAL;
 use crate::node::start_error::StartError;
 use apis::Broker;
@@ -300,7 +300,7 @@ impl Node {
         };
 
         self.register_event_loop_thread("lag", has_groups, async move |stopped| {
-            thread_priority::lower_priority();
+            platform::lower_thread_priority();
             lag::run(coordinators, stopped).await;
         });
     }
@@ -397,7 +397,7 @@ impl Node {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .thread_name(format!("{name}-io"))
-            .on_thread_start(thread_priority::lower_priority)
+            .on_thread_start(platform::lower_thread_priority)
             .build()
             .map_err(StartError::Threads)?;
 
@@ -405,7 +405,7 @@ impl Node {
         let context = Arc::clone(&self.broker.context);
         let body = move || {
             let _watch = context.halt.watch_thread();
-            thread_priority::lower_priority();
+            platform::lower_thread_priority();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 run_until_stopped(work(), stopped).await;
@@ -561,7 +561,7 @@ impl Node {
             let _panic_guard = broker.context.halt.panic_guard("the scrubber");
             if is_first_tick {
                 is_first_tick = false;
-                thread_priority::lower_priority();
+                platform::lower_thread_priority();
             }
 
             scrubber

@@ -1,7 +1,7 @@
 //! The node's worker pools: cold reads, log cleaning and the loading of coordinator shards. A pool has threads only
 //! while it has work.
 
-use super::{Node, thread_priority};
+use super::Node;
 use apis::Broker;
 use config::{Key, keys};
 use coordinator_runtime::coordinators::{Coordinator, CoordinatorStateMachine};
@@ -64,10 +64,10 @@ impl Node {
                 return;
             }
 
-            thread_priority::lower_priority();
+            platform::lower_thread_priority();
             let control = cleaner::CleanerThreadControl {
                 sleep: &|duration: Duration| stop_signal.sleep(duration),
-                set_idle_priority: &thread_priority::set_idle_priority,
+                set_idle_priority: &platform::set_idle_priority,
             };
             cleaner::clean_dirtiest_log(&manager, dir_index, control);
         };

@@ -268,9 +268,8 @@ fn start_console(
     clusters: Vec<console::Cluster>,
 ) -> Result<RunningService, Failure> {
     let serve = |listener| {
-        // Lower the priority of the console's thread, because a record search can keep a core busy for minutes. On
-        // Linux, `nice` affects only the calling thread.
-        if let Err(error) = rustix::process::nice(5) {
+        // Lower the priority of the console's thread, because a record search can keep a core busy for minutes.
+        if let Err(error) = platform::raise_thread_nice(5) {
             tracing::debug!(%error, "failed to lower the console's priority");
         }
         console::serve(listener, clusters)

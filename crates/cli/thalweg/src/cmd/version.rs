@@ -30,12 +30,7 @@ pub(crate) struct VersionArgs {
 /// Prints the client's version even if the cluster is unreachable. That is an error only if the user selected a
 /// cluster.
 pub(crate) async fn run(args: VersionArgs) -> Result<(), Failure> {
-    let libc = if cfg!(target_env = "musl") {
-        "musl"
-    } else {
-        "gnu"
-    };
-    let target = format!("{}-{}-{libc}", std::env::consts::ARCH, std::env::consts::OS);
+    let target = platform::target_name();
     let build = if cfg!(debug_assertions) {
         "debug"
     } else {

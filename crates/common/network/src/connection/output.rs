@@ -6,6 +6,7 @@
 
 use crate::service::{FileSplice, OutgoingResponse, PrefetchFuture, SendFile, Service};
 use crate::transport::{KeyLimitReached, Transport};
+use platform::{SEND_MORE, SEND_NO_SIGNAL};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -461,9 +462,9 @@ impl SendQueue {
         let (count, is_file_next) = self.gather_io_slices(slices);
         // MSG_MORE lets the kernel put these bytes in the same TCP segment as the file data that follows.
         let flags = if is_file_next {
-            SendFlags::MORE | SendFlags::NOSIGNAL
+            SEND_MORE | SEND_NO_SIGNAL
         } else {
-            SendFlags::NOSIGNAL
+            SEND_NO_SIGNAL
         };
 
         let result = stream.try_io(Interest::WRITABLE, || {
@@ -580,10 +581,8 @@ impl UnsentRange<'_> {
         let slice_bytes = self.len.min(MAX_FILE_BYTES_BEFORE_YIELD);
 
         self.splice.file.with_fd(&mut |fd| {
-            let mut position = self.position;
             stream.try_io(Interest::WRITABLE, || {
-                rustix::fs::sendfile(stream, fd, Some(&mut position), slice_bytes)
-                    .map_err(io::Error::from)
+                platform::send_file(stream.as_fd(), fd, self.position, slice_bytes)
             })
         })
     }
@@ -601,7 +600,7 @@ impl UnsentRange<'_> {
         // early.
         let flags_for = |slice_bytes: usize| {
             if self.len > slice_bytes || has_trailing_bytes {
-                SendFlags::MORE
+                SEND_MORE
             } else {
                 SendFlags::empty()
             }
@@ -702,8 +701,7 @@ fn send_with_flags(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Res
     if bytes.is_empty() {
         return Ok(0);
     }
-    let send =
-        || rustix::net::send(stream, bytes, more | SendFlags::NOSIGNAL).map_err(io::Error::from);
+    let send = || rustix::net::send(stream, bytes, more | SEND_NO_SIGNAL).map_err(io::Error::from);
     stream.try_io(Interest::WRITABLE, send)
 }
 
@@ -713,11 +711,11 @@ fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
     for slice in bytes.chunks(MAX_MEMORY_BYTES_BEFORE_YIELD) {
         let more = if sent + slice.len() < bytes.len() {
-            SendFlags::MORE
+            SEND_MORE
         } else {
             SendFlags::empty()
         };
-        let written = rustix::net::send(socket, slice, more | SendFlags::NOSIGNAL).unwrap_or(0);
+        let written = rustix::net::send(socket, slice, more | SEND_NO_SIGNAL).unwrap_or(0);
         sent += written;
         if written < slice.len() {
             break;

@@ -4,14 +4,12 @@
 //! The keys cannot be changed once the kernel has them. A connection is therefore closed when its client requests a key
 //! update, and also before its key reaches the limit on how much data it can safely encrypt. Kafka clients then
 //! reconnect.
-#![expect(
-    unsafe_code,
-    reason = "needed for socket options and a control message that rustix lacks"
-)]
 
+use platform::{TlsCipher, TlsDirection, TlsKey, TlsVersion};
+use rustix::io::Errno;
 use rustls::{ConnectionTrafficSecrets, ProtocolVersion, ServerConnection};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::AsFd;
 use std::sync::{Arc, Once};
 use tls::ReadAheadSocket;
 use tokio::net::TcpStream;
@@ -22,11 +20,6 @@ const KEY_BYTES_MAX: u64 = 1 << 38;
 /// The number of extra bytes counted against the key's usage limit for each send, to cover the authentication tag and
 /// padding of the send's last TLS record.
 const SEND_OVERHEAD_BYTES: u64 = 32;
-
-/// The TLS record type of an alert (RFC 8446, section 5.1). `CLOSE_NOTIFY_ALERT` is the content of a `close_notify`
-/// alert (section 6.1).
-const ALERT_RECORD_TYPE: u8 = 21;
-const CLOSE_NOTIFY_ALERT: [u8; 2] = [1, 0];
 
 /// The error for a connection whose key has encrypted [`KEY_BYTES_MAX`] bytes.
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +39,7 @@ pub(crate) struct KernelTls {
 /// logs a warning once and returns `false`.
 pub(super) fn try_enable_kernel_tls(socket: &TcpStream) -> bool {
     static NO_KERNEL_TLS_WARNING: Once = Once::new();
-    let prepared = set_option(socket, libc::SOL_TCP, libc::TCP_ULP, b"tls");
+    let prepared = platform::enable_kernel_tls(socket.as_fd());
     // Do not warn if the call failed only because the client has already disconnected, since that says nothing about
     // kernel support.
     if let Err(error) = &prepared
@@ -69,18 +62,19 @@ impl KernelTls {
         let socket = socket.into_socket();
         let peer_certificate = tls::peer_certificate(&connection);
         let version = match connection.protocol_version() {
-            Some(ProtocolVersion::TLSv1_2) => libc::TLS_1_2_VERSION,
-            _ => libc::TLS_1_3_VERSION,
+            Some(ProtocolVersion::TLSv1_2) => TlsVersion::Tls12,
+            _ => TlsVersion::Tls13,
         };
 
         let secrets = connection
             .dangerous_extract_secrets()
             .map_err(io::Error::other)?;
-        for (direction, (sequence, keys)) in
-            [(libc::TLS_TX, secrets.tx), (libc::TLS_RX, secrets.rx)]
-        {
-            let crypto_info = encode_crypto_info(version, sequence, &keys)?;
-            set_option(&socket, libc::SOL_TLS, direction, &crypto_info)
+        for (direction, (sequence, keys)) in [
+            (TlsDirection::Send, secrets.tx),
+            (TlsDirection::Receive, secrets.rx),
+        ] {
+            let key = kernel_key(version, sequence, &keys)?;
+            platform::set_kernel_tls_key(socket.as_fd(), direction, &key)
                 .map_err(cipher_rejected_error)?;
         }
 
@@ -107,41 +101,12 @@ impl KernelTls {
     /// Returns whether a read failed because the next record is an alert or a key update. Either one closes the
     /// connection.
     pub(crate) fn is_control_record_error(error: &io::Error) -> bool {
-        error.raw_os_error() == Some(libc::EIO)
+        error.raw_os_error() == Some(Errno::IO.raw_os_error())
     }
 
     /// Sends `close_notify` if the socket accepts it immediately. Otherwise the client just sees the socket close.
     pub(crate) fn send_close_notify(&self) {
-        /// A socket control message (cmsg) whose one-byte payload is the TLS record type.
-        #[repr(C)]
-        struct RecordType(libc::cmsghdr, u8);
-
-        let mut alert = CLOSE_NOTIFY_ALERT;
-        let mut bytes = libc::iovec {
-            iov_base: alert.as_mut_ptr().cast(),
-            iov_len: alert.len(),
-        };
-
-        // SAFETY: all-zero bytes are valid for both header structs. The message points to values that outlive the call,
-        // with their correct sizes, and the kernel retains no pointers to them.
-        unsafe {
-            let mut record = RecordType(std::mem::zeroed(), ALERT_RECORD_TYPE);
-            record.0.cmsg_level = libc::SOL_TLS;
-            record.0.cmsg_type = libc::TLS_SET_RECORD_TYPE;
-            record.0.cmsg_len = libc::CMSG_LEN(1) as _;
-
-            let mut message: libc::msghdr = std::mem::zeroed();
-            message.msg_iov = &raw mut bytes;
-            message.msg_iovlen = 1;
-            message.msg_control = (&raw mut record).cast();
-            message.msg_controllen = size_of::<RecordType>() as _;
-
-            libc::sendmsg(
-                self.socket.as_raw_fd(),
-                &raw const message,
-                libc::MSG_NOSIGNAL,
-            );
-        }
+        platform::send_kernel_tls_close_notify(self.socket.as_fd());
     }
 }
 
@@ -153,22 +118,17 @@ fn cipher_rejected_error(error: io::Error) -> io::Error {
     )
 }
 
-/// Encodes the keys for one direction (sending or receiving) as a `tls12_crypto_info_*` struct from linux/tls.h. The
-/// struct consists of the TLS version and the cipher type, followed only by byte arrays.
-fn encode_crypto_info(
-    version: u16,
+/// Converts the keys for one direction (sending or receiving). Fails if the kernel has no such cipher.
+fn kernel_key(
+    version: TlsVersion,
     sequence: u64,
     secrets: &ConnectionTrafficSecrets,
-) -> io::Result<Vec<u8>> {
-    let (cipher, key, nonce, salt_bytes) = match secrets {
-        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => {
-            (libc::TLS_CIPHER_AES_GCM_128, key, iv, 4)
-        }
-        ConnectionTrafficSecrets::Aes256Gcm { key, iv } => {
-            (libc::TLS_CIPHER_AES_GCM_256, key, iv, 4)
-        }
+) -> io::Result<TlsKey<'_>> {
+    let (cipher, key, nonce) = match secrets {
+        ConnectionTrafficSecrets::Aes128Gcm { key, iv } => (TlsCipher::Aes128Gcm, key, iv),
+        ConnectionTrafficSecrets::Aes256Gcm { key, iv } => (TlsCipher::Aes256Gcm, key, iv),
         ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => {
-            (libc::TLS_CIPHER_CHACHA20_POLY1305, key, iv, 0)
+            (TlsCipher::Chacha20Poly1305, key, iv)
         }
         _ => {
             return Err(io::Error::other(
@@ -177,31 +137,13 @@ fn encode_crypto_info(
         }
     };
 
-    // For AES-GCM, the kernel takes the 12-byte nonce as a 4-byte salt and an 8-byte IV. ChaCha20 has no salt.
-    let (salt, iv) = nonce.as_ref().split_at(salt_bytes);
-    Ok([
-        &version.to_ne_bytes(),
-        &cipher.to_ne_bytes(),
-        iv,
-        key.as_ref(),
-        salt,
-        &sequence.to_be_bytes(),
-    ]
-    .concat())
-}
-
-fn set_option(
-    socket: &TcpStream,
-    level: libc::c_int,
-    name: libc::c_int,
-    value: &[u8],
-) -> io::Result<()> {
-    let len = value.len() as libc::socklen_t;
-    // SAFETY: the pointer refers to `len` valid bytes, which the kernel copies.
-    match unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, value.as_ptr().cast(), len) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    Ok(TlsKey {
+        version,
+        cipher,
+        key: key.as_ref(),
+        nonce: nonce.as_ref(),
+        sequence,
+    })
 }
 
 #[cfg(test)]

@@ -127,6 +127,13 @@ pub(super) fn library() -> Result<&'static Library, KerberosError> {
         return Ok(library);
     }
 
+    if !platform::IS_LINUX {
+        return Err(KerberosError::permanent(
+            "GSSAPI (Kerberos) is available only on Linux. Use another SASL mechanism, or run this command in a \
+             Linux container",
+        ));
+    }
+
     if cfg!(target_feature = "crt-static") {
         return Err(KerberosError::permanent(
             "GSSAPI (Kerberos) is not available in this statically linked executable, which cannot load MIT Kerberos. \

@@ -1,21 +1,15 @@
 //! The disk implementation backed by the operating system's file system.
 
-mod cachestat;
 mod capacity;
 mod emergency_space;
 mod removal;
-mod write_back;
 
 pub use capacity::is_same_file_system;
 
 use super::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode, io_slices};
-use rustix::fs::Advice;
-use rustix::io::ReadWriteFlags;
-use rustix::process::{Resource, Rlimit};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{self, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -27,13 +21,6 @@ use types::Timestamp;
 /// allocate large folios (contiguous groups of pages). A virtual machine must often request the memory for a large
 /// folio from its host first, which makes the write cost ten times as much CPU.
 const WRITE_SLICE_BYTES: usize = 256 * 1024;
-/// Size of the largest page cache folio on Linux with 4 KiB pages.
-const MAX_FOLIO_BYTES: u64 = 2 << 20;
-
-/// When `cachestat` is unavailable, a range is checked for being in the page cache by probing one byte at intervals of
-/// this many bytes. That is close enough, because the kernel reads ahead and evicts in larger units. One probe takes
-/// 0.2 to 0.5 µs.
-const CACHE_PROBE_STRIDE_BYTES: usize = 32 * 1024;
 
 /// Maximum number of open segment files, however high the file descriptor limit is. Each open file costs the kernel a
 /// few hundred bytes.
@@ -42,21 +29,11 @@ const SEGMENTS_OPEN_MAX: u64 = 16_384;
 /// low file descriptor limit.
 const SEGMENTS_OPEN_MIN: u64 = 16;
 
-/// Raises the process's file descriptor limit to the hard limit, and returns how many descriptors segments may use.
+/// Raises the process's file descriptor limit, and returns how many descriptors segments may use.
 /// This is a quarter of the limit. Connections need the larger share, because a segment can be closed and reopened.
 #[must_use]
 pub fn segments_open_max() -> usize {
-    let limit = rustix::process::getrlimit(Resource::Nofile);
-    let granted = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-
-    // If raising the limit fails, keep the current one.
-    let current = match rustix::process::setrlimit(Resource::Nofile, granted) {
-        Ok(()) => limit.maximum,
-        Err(_) => limit.current,
-    };
+    let current = platform::raise_open_file_limit();
 
     let share = current.map_or(SEGMENTS_OPEN_MAX, |limit| limit / 4);
     usize::try_from(share.clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)).unwrap_or(usize::MAX)
@@ -180,68 +157,27 @@ impl DiskFile for RealFile {
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed)
-            .map_err(io::Error::from)
+        platform::drop_cache(&self.file)
     }
 
-    /// Checks whether the range is in the page cache, using `cachestat` if available. `cachestat` also counts pages
-    /// that are still being read from disk, so this method also checks that the last byte can be read without blocking.
-    /// Pages are read in order, so the earlier bytes need no such check.
     fn is_in_page_cache(&self, position: u64, len: usize) -> bool {
-        let end = position + len as u64;
-        if let Some(is_cached) = cachestat::is_cached(&self.file, position, len) {
-            return is_cached && self.is_cached_at(end - 1);
-        }
-
-        let mut probes = (position..end).step_by(CACHE_PROBE_STRIDE_BYTES);
-        probes.all(|probe| self.is_cached_at(probe)) && self.is_cached_at(end.saturating_sub(1))
+        platform::is_in_page_cache(&self.file, position, len)
     }
 
-    /// Loads the range by sending it to `/dev/null`, which waits for its pages without copying them. The kernel treats
-    /// this as a sequential read and reads ahead in large folios. `POSIX_FADV_WILLNEED` would instead read single
-    /// pages, at several times the CPU cost.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
-        let dev_null = OpenOptions::new().write(true).open("/dev/null")?;
-        let mut next_position = position;
-        let mut remaining = len;
-
-        while remaining > 0 {
-            let sent = rustix::io::retry_on_intr(|| {
-                rustix::fs::sendfile(&dev_null, &self.file, Some(&mut next_position), remaining)
-            })?;
-            if sent == 0 {
-                break;
-            }
-            remaining -= sent;
-        }
-
-        Ok(())
+        platform::read_ahead(&self.file, position, len)
     }
 
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.file, position, len, write_back::WRITE_AND_WAIT_FLAGS)
+        platform::write_back(&self.file, position, len)
     }
 
     fn start_write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.file, position, len, write_back::START_WRITE_FLAGS)
+        platform::start_write_back(&self.file, position, len)
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
-        // Extend the range back to the previous folio boundary (a folio is a contiguous group of pages). The kernel
-        // evicts a folio only if the range covers all of it, so a folio that straddles two consecutive ranges would
-        // otherwise never be evicted.
-        let extension = position % MAX_FOLIO_BYTES;
-        let Some(len) = NonZeroU64::new(extension + len as u64) else {
-            return;
-        };
-
-        // Ignore errors, because `fadvise` is only a hint. The kernel eventually evicts any pages that stay cached.
-        let _advice = rustix::fs::fadvise(
-            &self.file,
-            position - extension,
-            Some(len),
-            Advice::DontNeed,
-        );
+        platform::evict_from_cache(&self.file, position, len);
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {
@@ -262,20 +198,6 @@ fn next_write_len(position: u64, left: usize) -> usize {
 
     let is_rest_short = left < len.max(WRITE_SLICE_BYTES) + min_piece_len;
     if is_rest_short { left } else { len }
-}
-
-impl RealFile {
-    /// Returns whether the byte at `position` can be read without blocking.
-    fn is_cached_at(&self, position: u64) -> bool {
-        let mut byte = [0];
-        let mut iovecs = [IoSliceMut::new(&mut byte)];
-        // If the probe is unsupported by the file system, is interrupted or fails, report the byte as cached. The
-        // actual read will surface any real error.
-        !matches!(
-            rustix::io::preadv2(&self.file, &mut iovecs, position, ReadWriteFlags::NOWAIT),
-            Err(rustix::io::Errno::AGAIN)
-        )
-    }
 }
 
 impl Disk for RealDisk {
@@ -392,7 +314,7 @@ impl Disk for RealDisk {
         if self.skips_syncs {
             Ok(())
         } else {
-            Ok(rustix::fs::syncfs(self.fd_for_sync(path)?)?)
+            platform::sync_file_system(&*self.fd_for_sync(path)?)
         }
     }
 
@@ -421,17 +343,10 @@ impl Disk for RealDisk {
             .truncate(false)
             .open(path)?;
 
-        // The two kinds of lock do not see each other. Apache Kafka takes a POSIX lock, but that kind cannot exclude
-        // another node in the same process.
-        let exclusive = rustix::fs::FlockOperation::NonBlockingLockExclusive;
-        let locked = rustix::fs::flock(&file, exclusive)
-            .and_then(|()| rustix::fs::fcntl_lock(&file, exclusive));
-
-        match locked {
-            Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
-            Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::ACCESS) => Ok(None),
-            Err(error) => Err(error.into()),
+        if !platform::try_lock(&file)? {
+            return Ok(None);
         }
+        Ok(Some(Box::new(RealLock { _file: file })))
     }
 }
 

@@ -1,27 +1,20 @@
 //! Loopback ports that stay reserved while their node is down.
 
 use cli_common::output::Failure;
-use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 
-/// A port on 127.0.0.1 that is bound with `SO_REUSEADDR`, but not listening. A node can listen on it, but the kernel
-/// never picks it for a process that asks for a free port, or for an outgoing connection.
+/// A port on 127.0.0.1 that a node can listen on. On Linux, the kernel never picks it as a free port.
 pub(crate) struct ReservedPort {
     address: SocketAddr,
-    _socket: Socket,
+    _socket: Option<OwnedFd>,
 }
 
 impl ReservedPort {
     /// Reserves `port`, or a free port if it is 0. Fails if another process listens on it.
     pub(crate) fn new(port: u16) -> io::Result<ReservedPort> {
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
-        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
-        let address = socket
-            .local_addr()?
-            .as_socket()
-            .ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let (address, socket) = platform::reserve_address((Ipv4Addr::LOCALHOST, port).into())?;
         Ok(ReservedPort {
             address,
             _socket: socket,

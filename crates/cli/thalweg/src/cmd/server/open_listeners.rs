@@ -19,8 +19,7 @@ pub(super) fn check_or_bind_to_loopback(
         Err(failure) => failure,
     };
 
-    let interfaces = std::fs::read_to_string("/proc/self/net/dev");
-    if !interfaces.is_ok_and(|table| has_only_loopback(&table)) {
+    if !platform::has_only_loopback_interface() {
         return Err(failure);
     }
 
@@ -98,13 +97,4 @@ fn on_loopback(config: &NodeConfig, listener: &Listener) -> String {
     } else {
         format!("{name}://{host}:{port}")
     }
-}
-
-/// Returns whether the text of `/proc/net/dev` lists the loopback interface and no other.
-fn has_only_loopback(table: &str) -> bool {
-    table
-        .lines()
-        .filter_map(|line| line.split_once(':'))
-        .map(|(name, _)| name.trim())
-        .eq(["lo"])
 }

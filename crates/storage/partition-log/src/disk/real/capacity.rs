@@ -1,37 +1,14 @@
 //! Measures what a file system can run out of: blocks, inodes, and the quotas on both.
 //!
-//! `statvfs(2)` already accounts for project quotas and for the quota of a ZFS dataset. User and group quotas need
-//! `quotactl_fd(2)` (Linux 5.14 and later), which neither rustix nor the standard library provides.
-#![expect(unsafe_code, reason = "a system call that no safe crate offers")]
+//! `statvfs(2)` already accounts for project quotas and for the quota of a ZFS dataset. User and group quotas are
+//! read separately.
 
 use crate::disk::{DiskSpace, Inodes};
+use platform::DiskQuota;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-
-/// The system call number, identical on all architectures. libc defines it only for some.
-const SYS_QUOTACTL_FD: libc::c_long = 443;
-/// `QCMD(Q_GETQUOTA, USRQUOTA)` and `QCMD(Q_GETQUOTA, GRPQUOTA)`.
-const GET_USER_QUOTA: u32 = 0x8000_0700;
-const GET_GROUP_QUOTA: u32 = 0x8000_0701;
-/// The unit of a quota's block limits.
-const QUOTA_BLOCK_BYTES: u64 = 1024;
-
-/// The kernel's `struct if_dqblk`. A limit of 0 means that there is none.
-#[repr(C)]
-#[derive(Default)]
-struct Quota {
-    hard_limit_blocks: u64,
-    soft_limit_blocks: u64,
-    used_bytes: u64,
-    hard_limit_inodes: u64,
-    soft_limit_inodes: u64,
-    used_inodes: u64,
-    _grace_times: [u64; 2],
-    _valid_fields: u32,
-}
 
 /// Returns whether two paths are on one file system. A path that does not exist is where it would be created.
 #[must_use]
@@ -67,52 +44,25 @@ pub(super) fn measure(path: &Path) -> io::Result<DiskSpace> {
     let Ok(dir) = File::open(path) else {
         return Ok(space);
     };
-    let owners = [
-        (GET_USER_QUOTA, rustix::process::geteuid().as_raw()),
-        (GET_GROUP_QUOTA, rustix::process::getegid().as_raw()),
-    ];
-    for (command, id) in owners {
-        if let Some(quota) = read_quota(&dir, command, id) {
-            quota.restrict(&mut space);
-        }
+    for quota in platform::disk_quotas(&dir) {
+        restrict(&mut space, &quota);
     }
     Ok(space)
 }
 
-/// Returns `None` if the file system has no such quotas, the kernel lacks the system call, or a sandbox blocks it.
-fn read_quota(dir: &File, command: u32, id: u32) -> Option<Quota> {
-    let mut quota = Quota::default();
-    // SAFETY: the pointer refers to a live value with the layout that the kernel documents for this command, and the
-    // kernel does not retain it after the call.
-    let result = unsafe {
-        libc::syscall(
-            SYS_QUOTACTL_FD,
-            dir.as_raw_fd(),
-            command,
-            id,
-            &raw mut quota,
-        )
-    };
-    (result == 0).then_some(quota)
-}
+/// Reduces `space` to what `quota` leaves of it.
+fn restrict(space: &mut DiskSpace, quota: &DiskQuota) {
+    if let Some(total) = lower_limit(quota.soft_limit_bytes, quota.hard_limit_bytes) {
+        let usable = total.saturating_sub(quota.used_bytes);
+        space.total_bytes = space.total_bytes.min(total);
+        space.usable_bytes = space.usable_bytes.min(usable);
+    }
 
-impl Quota {
-    /// Reduces `space` to what the quota leaves of it.
-    fn restrict(&self, space: &mut DiskSpace) {
-        if let Some(blocks) = lower_limit(self.soft_limit_blocks, self.hard_limit_blocks) {
-            let limit_bytes = blocks.saturating_mul(QUOTA_BLOCK_BYTES);
-            space.total_bytes = space.total_bytes.min(limit_bytes);
-            space.usable_bytes = space
-                .usable_bytes
-                .min(limit_bytes.saturating_sub(self.used_bytes));
-        }
-
-        if let Some(total) = lower_limit(self.soft_limit_inodes, self.hard_limit_inodes) {
-            let usable = total.saturating_sub(self.used_inodes);
-            let inodes = space.inodes.get_or_insert(Inodes { total, usable });
-            inodes.total = inodes.total.min(total);
-            inodes.usable = inodes.usable.min(usable);
-        }
+    if let Some(total) = lower_limit(quota.soft_limit_inodes, quota.hard_limit_inodes) {
+        let usable = total.saturating_sub(quota.used_inodes);
+        let inodes = space.inodes.get_or_insert(Inodes { total, usable });
+        inodes.total = inodes.total.min(total);
+        inodes.usable = inodes.usable.min(usable);
     }
 }
 
@@ -123,7 +73,7 @@ fn lower_limit(soft: u64, hard: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{DiskSpace, Inodes, Quota, is_same_file_system};
+    use super::{DiskQuota, DiskSpace, Inodes, is_same_file_system, restrict};
     use std::path::Path;
     use test_util::TempDir;
 
@@ -135,18 +85,18 @@ mod tests {
             inodes: None,
         };
         let mut space = whole;
-        Quota::default().restrict(&mut space);
+        restrict(&mut space, &DiskQuota::default());
         assert_eq!(space, whole);
 
-        let quota = Quota {
-            hard_limit_blocks: 20,
-            soft_limit_blocks: 10,
+        let quota = DiskQuota {
+            hard_limit_bytes: 20_480,
+            soft_limit_bytes: 10_240,
             used_bytes: 240,
             hard_limit_inodes: 100,
             used_inodes: 101,
-            ..Quota::default()
+            ..DiskQuota::default()
         };
-        quota.restrict(&mut space);
+        restrict(&mut space, &quota);
         assert_eq!((space.total_bytes, space.usable_bytes), (10_240, 10_000));
         assert_eq!(
             space.inodes,

@@ -9,7 +9,6 @@
 
 use super::capacity::device_of;
 use crate::disk::is_out_of_space;
-use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -46,8 +45,7 @@ pub(super) fn set_aside(dir: &Path, bytes: u64) -> io::Result<()> {
         .create(true)
         .truncate(false)
         .open(path)?;
-    rustix::io::retry_on_intr(|| rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, bytes))?;
-    Ok(())
+    platform::allocate(&file, bytes)
 }
 
 /// Runs `operation`, which creates `path`. Repeats it for as long as the disk is full and emergency space is left.

@@ -1,4 +1,4 @@
-use super::{CACHE_PROBE_STRIDE_BYTES, RealDisk};
+use super::RealDisk;
 use crate::{Disk, OpenMode};
 use rustix::fs::Advice;
 use std::os::fd::AsFd;
@@ -16,7 +16,7 @@ fn read_ahead_reloads_range_evicted_from_page_cache() {
     let file = RealDisk::new()
         .open(&dir.join("f"), OpenMode::Write)
         .unwrap();
-    let bytes = vec![7; 5 * CACHE_PROBE_STRIDE_BYTES + 77];
+    let bytes = vec![7; (160 << 10) + 77];
     file.write_all_at(&[&bytes], 0).unwrap();
     assert!(
         file.is_in_page_cache(0, bytes.len()),

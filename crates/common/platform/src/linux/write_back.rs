@@ -7,19 +7,29 @@ use std::io;
 use std::os::fd::AsRawFd;
 
 /// Starts the write-back without waiting.
-pub(super) const START_WRITE_FLAGS: libc::c_uint = libc::SYNC_FILE_RANGE_WRITE;
+const START_WRITE_FLAGS: libc::c_uint = libc::SYNC_FILE_RANGE_WRITE;
 /// Waits until the device has accepted the range.
-pub(super) const WRITE_AND_WAIT_FLAGS: libc::c_uint =
+const WRITE_AND_WAIT_FLAGS: libc::c_uint =
     libc::SYNC_FILE_RANGE_WAIT_BEFORE | START_WRITE_FLAGS | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 
-/// Implements [`crate::DiskFile::write_back`]. If a sandbox blocks the system call, nothing is written here, and the
-/// next sync writes all dirty pages instead.
-pub(super) fn write_back(
-    file: &File,
-    position: u64,
-    len: u64,
-    flags: libc::c_uint,
-) -> io::Result<()> {
+/// Writes the dirty pages of a range to the device, and waits until it has accepted them. They are not yet durable.
+///
+/// # Errors
+/// Returns any I/O error. The kernel reports each write error only once, so treat it like a failed sync.
+pub fn write_back(file: &File, position: u64, len: u64) -> io::Result<()> {
+    sync_file_range(file, position, len, WRITE_AND_WAIT_FLAGS)
+}
+
+/// Starts a write-back like [`write_back()`], but does not wait for the device.
+///
+/// # Errors
+/// Fails in the same cases as [`write_back()`].
+pub fn start_write_back(file: &File, position: u64, len: u64) -> io::Result<()> {
+    sync_file_range(file, position, len, START_WRITE_FLAGS)
+}
+
+/// Does nothing if a sandbox blocks the system call. The next sync then writes all dirty pages.
+fn sync_file_range(file: &File, position: u64, len: u64, flags: libc::c_uint) -> io::Result<()> {
     let position = position.try_into().map_err(io::Error::other)?;
     let len = len.try_into().map_err(io::Error::other)?;
 

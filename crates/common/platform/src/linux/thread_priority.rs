@@ -1,6 +1,7 @@
 //! Scheduling priority of the node's background threads.
 #![expect(unsafe_code, reason = "no safe crate wraps this system call")]
 
+use std::io;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -38,7 +39,7 @@ fn set_sched_attr(attributes: SchedAttr) -> bool {
 }
 
 /// Lowers the calling thread's priority below that of the threads that serve clients.
-pub(crate) fn lower_priority() {
+pub fn lower_thread_priority() {
     // Keep the current nice value if it is already higher, as it is when the whole process was started at low priority.
     let nice = rustix::process::getpriority_process(None)
         .map_or(BACKGROUND_NICE, |nice| nice.max(BACKGROUND_NICE));
@@ -55,10 +56,19 @@ pub(crate) fn lower_priority() {
     }
 }
 
+/// Adds `increment` to the nice value of the calling thread, and of no other.
+///
+/// # Errors
+/// Fails if a sandbox forbids the change.
+pub fn raise_thread_nice(increment: i32) -> io::Result<()> {
+    rustix::process::nice(increment)?;
+    Ok(())
+}
+
 /// If `is_idle` is true, switches the calling thread to `SCHED_IDLE`, so that it runs only when its core has nothing
-/// else to do. If false, restores the priority set by [`lower_priority`]. While at idle priority, the thread must not
-/// hold anything that other threads wait for.
-pub(super) fn set_idle_priority(is_idle: bool) {
+/// else to do. If false, restores the priority set by [`lower_thread_priority`]. While at idle priority, the thread
+/// must not hold anything that other threads wait for.
+pub fn set_idle_priority(is_idle: bool) {
     if !can_leave_sched_idle() {
         return;
     }
@@ -66,7 +76,7 @@ pub(super) fn set_idle_priority(is_idle: bool) {
     if is_idle {
         enter_sched_idle()
     } else {
-        lower_priority()
+        lower_thread_priority()
     }
 }
 
@@ -100,7 +110,7 @@ fn can_leave_sched_idle() -> bool {
 mod tests {
     use super::BACKGROUND_NICE;
     use super::can_leave_sched_idle;
-    use super::lower_priority;
+    use super::lower_thread_priority;
     use super::set_idle_priority;
 
     /// Returns the calling thread's scheduling policy number and nice value.
@@ -128,7 +138,7 @@ mod tests {
     fn thread_lowers_priority_and_returns_from_idle_policy() {
         let seen = std::thread::spawn(|| {
             let start = current_policy_and_nice();
-            lower_priority();
+            lower_thread_priority();
             let lowered = current_policy_and_nice();
             set_idle_priority(true);
             let in_spare_time_only = current_policy_and_nice();

@@ -3,6 +3,7 @@
 //! The limit is the lowest of the machine's RAM and the limits of the process's cgroup and all of its visible
 //! ancestors, in cgroup v1 or v2. The standard library does the same for CPU quotas in `available_parallelism`.
 
+use crate::usage::MemoryUsage;
 use std::path::{Path, PathBuf};
 
 /// Returns the memory available to this process and its children, in bytes. Returns `u64::MAX` if `/proc` is not
@@ -10,18 +11,6 @@ use std::path::{Path, PathBuf};
 #[must_use]
 pub fn memory_limit_bytes() -> u64 {
     lowest_limit(&|path| std::fs::read_to_string(path).ok())
-}
-
-/// A sample of the memory that this process can still use. Each field is the lowest value among the machine and the
-/// process's cgroups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemoryUsage {
-    /// The memory limit, as returned by [`memory_limit_bytes`].
-    pub limit_bytes: u64,
-    /// Memory that is not used at all, not even by the page cache.
-    pub free_bytes: u64,
-    /// Free memory plus the page cache, which the kernel can reclaim.
-    pub available_bytes: u64,
 }
 
 /// Samples the memory of the machine and of the process's cgroups. Returns `None` if `/proc` is not mounted. A call

@@ -12,13 +12,15 @@ const LOW_PRIORITY_TIME_SLICE: Duration = Duration::from_millis(20);
 
 /// The kernel's identifiers of a thread. They are valid until the thread exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct OsThread {
+pub struct OsThread {
     id: libc::pid_t,
     cpu_clock: libc::clockid_t,
 }
 
 impl OsThread {
-    pub(crate) fn current() -> OsThread {
+    /// Returns the calling thread.
+    #[must_use]
+    pub fn current() -> OsThread {
         let mut cpu_clock = 0;
         // SAFETY: the calling thread is alive, and the pointer refers to a live value.
         let status =
@@ -35,7 +37,10 @@ impl OsThread {
     }
 
     /// Returns the CPU time that the thread has used since it started.
-    pub(crate) fn cpu_time(self) -> io::Result<Duration> {
+    ///
+    /// # Errors
+    /// Fails if the thread has exited.
+    pub fn cpu_time(self) -> io::Result<Duration> {
         // SAFETY: the struct consists of integers, for which zero is valid.
         let mut time: libc::timespec = unsafe { std::mem::zeroed() };
         // SAFETY: the pointer refers to a live value.
@@ -48,7 +53,10 @@ impl OsThread {
     }
 
     /// Lowers the thread's priority. An unprivileged process cannot raise it again.
-    pub(crate) fn lower_priority(self) -> io::Result<()> {
+    ///
+    /// # Errors
+    /// Fails if the priority is already lower, or if a sandbox forbids the change.
+    pub fn lower_priority(self) -> io::Result<()> {
         let attributes = libc::sched_attr {
             size: size_of::<libc::sched_attr>() as u32,
             sched_policy: libc::SCHED_OTHER as u32,
