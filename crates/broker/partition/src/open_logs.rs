@@ -374,6 +374,7 @@ impl PartitionRegistry {
     ) -> Result<Log, LogError> {
         let handle = &self.dirs[dir];
         if handle.dir.has_partition_dir(tp)? {
+            handle.dir.check_case_conflict(tp)?;
             self.retire_namesake(tp, dir)?;
         }
         handle.purge_stale_checkpoints(tp)?;

@@ -591,6 +591,35 @@ impl LogDir {
         }
     }
 
+    /// Checks that the path of partition `tp` does not lead to the directory of a topic whose name differs only in
+    /// case, as it can on macOS and on Windows drives.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`LogError::CaseConflict`] if it does, or a disk error.
+    pub fn check_case_conflict(&self, tp: &TopicPartition) -> Result<(), LogError> {
+        let probe = self.path.join(META_PROPERTIES_FILE.to_ascii_uppercase());
+        match self.disk.file_len(&probe) {
+            Ok(_) => {}
+            // The file system is case-sensitive.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(error) => return Err(DiskError::context("open", &probe)(error).into()),
+        }
+
+        let name = tp.to_string();
+        let conflicting = list_subdirs(self.disk.as_ref(), &self.path)?
+            .into_iter()
+            .find(|other| *other != name && other.eq_ignore_ascii_case(&name));
+
+        match conflicting {
+            Some(existing) => Err(LogError::CaseConflict {
+                path: self.partition_dir(tp).path(),
+                existing,
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Renames a partition directory to `<topic>-<partition>.<unique>-<dir_suffix>` and returns the new path.
     /// `dir_suffix` is `delete` for a partition that will be removed, or `stray` for one that belongs to no topic. The
     /// rename becomes durable when [`LogDir::sync_names`] is called.

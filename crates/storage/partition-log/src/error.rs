@@ -127,6 +127,18 @@ pub enum LogError {
     /// Another process has locked the log directory.
     #[error("the log dir {path} is in use by another process", path = .0.display())]
     InUse(PathBuf),
+    /// A new partition's directory would be that of another partition, because the file system ignores case.
+    #[error(
+        "cannot create {path}: its file system ignores case, and {existing} exists. Delete the new topic and choose a \
+         name that differs in more than case, or use a case-sensitive volume",
+        path = path.display()
+    )]
+    CaseConflict {
+        /// The directory of the new partition.
+        path: PathBuf,
+        /// The name of the other partition's directory.
+        existing: String,
+    },
 }
 
 impl LogError {
@@ -167,7 +179,8 @@ impl LogError {
             LogError::LegacyFormat { .. }
             | LogError::NewerFormat { .. }
             | LogError::NotFormatted(_)
-            | LogError::InUse(_) => Err(self),
+            | LogError::InUse(_)
+            | LogError::CaseConflict { .. } => Err(self),
         }
     }
 }

@@ -34,6 +34,27 @@ fn meta_properties_round_trip() {
 }
 
 #[test]
+fn names_that_differ_in_case_conflict_only_if_the_file_system_ignores_case() {
+    let (disk, _) = formatted_disk();
+    let (dir, _) = LogDir::open(Arc::clone(&disk), Path::new("/d")).unwrap();
+    disk.create_dir(Path::new("/d/orders-0")).unwrap();
+    let check = |topic: &str| dir.check_case_conflict(&TopicPartition::new(topic, 0));
+    check("Orders").unwrap();
+
+    // A file system that ignores case finds `meta.properties` under this name too.
+    disk.open(Path::new("/d/META.PROPERTIES"), OpenMode::Write)
+        .unwrap();
+
+    check("orders").unwrap();
+    let error = check("Orders").unwrap_err();
+    assert!(error.to_string().contains("orders-0 exists"), "{error}");
+    assert!(
+        error.into_dir_failure().is_err(),
+        "the log directory should stay online"
+    );
+}
+
+#[test]
 fn write_ahead_file_is_kept_if_another_program_has_shut_down_cleanly() {
     let (disk, _) = formatted_disk();
     let root = Path::new("/d");
