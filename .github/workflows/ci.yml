@@ -21,3 +21,16 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/test-runtimes
       - run: .ci/run
+
+  # The other tests need Linux. See "What was tested" in docs/book/macos-and-windows.md.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install
+      - run: cargo test --locked --package thalweg-platform
+      - run: >
+          cargo build --locked
+          --package thalweg --package thalweg-schema-client --package thalweg-streams --package thalweg-test-broker
+      - run: tests/laptop target/debug/thalweg

@@ -129,6 +129,7 @@ pub(super) static PARTS: [Part; 34] = [
                 "THALWEG_CONFORMANCE_LONG=1 THALWEG_RUST_CLIENT=1 cargo xtask test conformance"
                     .into(),
                 "cargo xtask certificates".into(),
+                "tests/laptop \"$THALWEG_CONFORMANCE_BINARY\"".into(),
             ]
         },
     },

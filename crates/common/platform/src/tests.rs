@@ -67,6 +67,7 @@ macro_rules! contract_tests {
 
                 system::allocate(&file, bytes).unwrap();
                 system::allocate(&file, 1).unwrap();
+                file.sync_all().unwrap();
 
                 let metadata = file.metadata().unwrap();
                 assert_eq!(metadata.len(), bytes);
