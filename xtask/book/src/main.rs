@@ -44,8 +44,10 @@ fn render_metrics_page() -> String {
          ## Metrics compatible with other exporters\n\n\
          These metrics use the names from kafka_exporter and from the JMX exporter with Strimzi's rules. Partition\n\
          metrics are reported by the leader, group metrics by the coordinator, and cluster metrics by the active\n\
-         controller, so a sum over all nodes counts nothing twice. A node exposes at most\n\
-         `thalweg.metrics.series.max` series, taken in the order of this table.\n\n{exported}"
+         controller, so a sum over all nodes counts nothing twice. The `raftmetrics` are each node's own view of\n\
+         the quorum. A recent value covers the last 30 to 60 seconds, or the time since the previous scrape if\n\
+         that is longer. A node exposes at most `thalweg.metrics.series.max` series, taken in the order of\n\
+         this table.\n\n{exported}"
     )
 }
 

@@ -34,6 +34,10 @@ pub struct ProcessUsage {
     pub anonymous_bytes: Option<u64>,
     /// The number of open file descriptors.
     pub open_descriptors: Option<usize>,
+    /// All that the process has read from disks. Reads from the page cache do not count.
+    pub disk_read_bytes: Option<u64>,
+    /// All that the process has caused to be written to disks.
+    pub disk_written_bytes: Option<u64>,
 }
 
 /// The quota of a user or a group on one file system. A limit of 0 means that there is none.

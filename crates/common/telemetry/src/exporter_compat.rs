@@ -96,6 +96,8 @@ exported! {
     "thalweg_sql_query_failed" Gauge &["query"], "1 while a persistent query has failed on any node. Served by the SQL service's HTTP port.";
     "thalweg_sql_skipped_records_total" Counter &["query", "reason"], "Records that a persistent query has skipped on all nodes, and its failed expressions. Served by the SQL service's HTTP port.";
     "process_open_fds" Gauge &[], "Open file descriptors.";
+    "kafka_server_kafkaserver_linux_disk_read_bytes" Gauge &[], "Bytes that the node's process has read from disks since it started. Reads from the page cache do not count.";
+    "kafka_server_kafkaserver_linux_disk_write_bytes" Gauge &[], "Bytes that the node's process has written to disks since it started, including the write-ahead log.";
     "thalweg_build_info" Gauge &["version"], "Always 1. The label gives the node's version.";
     "thalweg_panics_total" Counter &[], "Panics in the node's process. Each one is a bug; the log has its message.";
     "thalweg_log_dir_free_bytes" Gauge &["path"], "Free space on the disk of an online log directory, including the disk reserve.";
@@ -107,15 +109,34 @@ exported! {
     "kafka_controller_kafkacontroller_activecontrollercount" Gauge &[], "1 if this node is the active controller.";
     "kafka_controller_kafkacontroller_offlinepartitionscount" Gauge &[], "Partitions without a leader, reported by the active controller.";
     "kafka_log_logmanager_offlinelogdirectorycount" Gauge &[], "Log directories that are offline after a failure.";
-    "kafka_server_replicamanager_leadercount" Gauge &[], "Partitions that this node leads.";
+    "kafka_server_replicamanager_leadercount" Gauge &[], "Partitions that this node leads. A dedicated controller reports no replica manager metrics.";
     "kafka_server_replicamanager_partitioncount" Gauge &[], "Partitions on this node.";
     "kafka_server_replicamanager_underreplicatedpartitions" Gauge &[], "Under-replicated partitions that this node leads.";
     "kafka_server_replicamanager_underminisrpartitioncount" Gauge &[], "Partitions that this node leads and that reject acks=all writes because too few replicas are in sync.";
+    "kafka_server_socket_server_metrics_connection_count" Untyped &["listener"], "Open connections of a listener.";
+    "kafka_network_socketserver_networkprocessoravgidle_percent" Gauge &[], "The fraction of the recent past, from 0 to 1, that the event loops of the client listeners were idle on average. A dedicated controller reports the loop of its controller listener.";
+    "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" Gauge &[], "The same as kafka_network_socketserver_networkprocessoravgidle_percent, because the event loop that reads a request also handles it.";
+    "kafka_server_raftmetrics_current_state" Gauge &["current_state"], "1 for this node's role in the metadata quorum: leader, follower, observer, candidate, prospective, unattached or resigned.";
+    "kafka_server_raftmetrics_current_leader" Gauge &[], "The node ID of the quorum's leader, or -1 if this node knows none.";
+    "kafka_server_raftmetrics_current_vote" Gauge &[], "The node ID that this node voted for in the current epoch, or -1 if it has not voted.";
+    "kafka_server_raftmetrics_current_epoch" Gauge &[], "The highest quorum epoch that this node has seen.";
+    "kafka_server_raftmetrics_high_watermark" Gauge &[], "The high watermark of the metadata log on this node.";
+    "kafka_server_raftmetrics_log_end_offset" Gauge &[], "The log end offset of the metadata log on this node.";
+    "kafka_server_raftmetrics_append_records_rate" Gauge &[], "Metadata records per second that this node has recently appended as the quorum's leader.";
+    "kafka_server_raftmetrics_fetch_records_rate" Gauge &[], "Metadata records per second that this node has recently fetched from the quorum's leader.";
+    "kafka_server_raftmetrics_commit_latency_avg" Gauge &[], "Average milliseconds from the append of a metadata record to its commit. Reported only by a node that has recently committed a record as the quorum's leader.";
+    "kafka_server_raftchannelmetrics_request_total" Counter &[], "Raft requests that this node has sent or tried to send.";
+    "kafka_server_raftchannelmetrics_response_total" Counter &[], "Responses to this node's Raft requests.";
+    "kafka_server_raftchannelmetrics_outgoing_byte_total" Counter &[], "Bytes of this node's Raft requests, without their headers.";
+    "kafka_server_raftchannelmetrics_incoming_byte_total" Counter &[], "Bytes of the responses to this node's Raft requests, without their headers.";
+    "kafka_controller_controllerstats_uncleanleaderelections_total" Counter &[], "Partition leaders that this node has elected as the active controller although they were neither in sync nor eligible leader replicas.";
     "kafka_server_brokertopicmetrics_bytesin_total" Counter &["topic"], "Bytes of record batches appended for producers, by topic. The unlabeled series is the total for all topics.";
     "kafka_server_brokertopicmetrics_bytesout_total" Counter &["topic"], "Bytes of record batches sent to consumers, by topic. The unlabeled series is the total for all topics.";
     "kafka_server_brokertopicmetrics_messagesin_total" Counter &["topic"], "Records appended for producers, by topic. The unlabeled series is the total for all topics.";
-    "kafka_server_brokertopicmetrics_totalproducerequests_total" Counter &["topic"], "Batches that producers sent, by topic. The unlabeled series is the total for all topics.";
-    "kafka_server_brokertopicmetrics_totalfetchrequests_total" Counter &["topic"], "Consumer fetches, counted once per partition, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_totalproducerequests_total" Counter &["topic"], "Batches that were appended or rejected, by topic. The unlabeled series counts Produce requests.";
+    "kafka_server_brokertopicmetrics_totalfetchrequests_total" Counter &["topic"], "Consumer fetches, counted once per partition, by topic. The unlabeled series counts Fetch requests of consumers.";
+    "kafka_server_brokertopicmetrics_failedproducerequests_total" Counter &["topic"], "Batches that a partition rejected for a reason other than a leader change, by topic. The unlabeled series is the total for all topics.";
+    "kafka_server_brokertopicmetrics_failedfetchrequests_total" Counter &["topic"], "Consumer fetches that a partition failed to serve, by topic. Leader changes and offsets out of range do not count. The unlabeled series is the total for all topics.";
     "kafka_consumergroup_members" Gauge &["consumergroup"], "Members of a group, reported by its coordinator.";
     "kafka_consumergroup_lag_sum" Untyped GROUP_TOPIC, "Consumer group lag in records, by topic.";
     "kafka_consumergroup_current_offset_sum" Untyped GROUP_TOPIC, "Sum of a group's committed offsets, by topic.";
@@ -140,6 +161,7 @@ exported! {
     "kafka_topic_partition_under_replicated_partition" Gauge PARTITION_LABELS, "1 if the partition is under-replicated (a replica is out of sync).";
     "kafka_cluster_partition_underminisr" Gauge PARTITION_LABELS, "1 if the partition has too few in-sync replicas for acks=all.";
     "kafka_cluster_partition_atminisr" Gauge PARTITION_LABELS, "1 if the partition has exactly the minimum number of in-sync replicas for acks=all.";
+    "kafka_cluster_partition_replicascount" Gauge PARTITION_LABELS, "The same as kafka_topic_partition_replicas.";
     "kafka_log_log_size" Gauge PARTITION_LABELS, "Size of the partition's log in bytes.";
 }
 

@@ -26,8 +26,9 @@ pub use logs::{
 pub use metrics::{
     BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, EventLoopMetrics,
     EventLoopUsage, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit, Histogram, LabeledGauge,
-    LimitMetrics, Metrics, PhaseDurations, ReplicaMetrics, RequestKind, RequestMetrics,
-    RequestPhase, ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
+    LimitMetrics, ListenerConnections, Metrics, PhaseDurations, RecentRatio, ReplicaMetrics,
+    RequestKind, RequestMetrics, RequestPhase, ShareMetrics, TieredStorageMetrics, TopicTraffic,
+    TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};
 pub use platform::{MemoryUsage, memory_limit_bytes, memory_usage};

@@ -5,6 +5,8 @@ mod event_loops;
 mod groups;
 mod instruments;
 mod limits;
+mod listeners;
+mod recent_ratio;
 mod replicas;
 mod requests;
 mod share_groups;
@@ -16,6 +18,8 @@ pub use event_loops::{EventLoopMetrics, EventLoopUsage};
 pub use groups::GroupMetrics;
 pub use instruments::{BUCKET_BOUNDS_US, Counter, Gauge, Histogram, LabeledGauge};
 pub use limits::{HardLimit, LimitMetrics};
+pub use listeners::ListenerConnections;
+pub use recent_ratio::RecentRatio;
 pub use replicas::ReplicaMetrics;
 pub use requests::{PhaseDurations, RequestKind, RequestMetrics, RequestPhase};
 pub use share_groups::ShareMetrics;
@@ -72,6 +76,10 @@ pub struct TopicTraffic {
     pub fetches: Counter,
     /// Bytes sent to consumers.
     pub fetched_bytes: Counter,
+    /// Batches that a partition has rejected, for a reason other than a leader change.
+    pub failed_produces: Counter,
+    /// Consumer fetches that a partition has failed to serve, apart from errors that clients handle routinely.
+    pub failed_fetches: Counter,
 }
 
 /// The metrics of one node.
@@ -90,6 +98,8 @@ pub struct Metrics {
     pub sent_bytes: ShardedCounter,
     /// Open connections.
     pub connections: Gauge,
+    /// Open connections of each listener.
+    pub listener_connections: ListenerConnections,
     /// Connections accepted.
     pub accepted: Counter,
     /// Connections rejected because of a limit.
@@ -111,6 +121,10 @@ pub struct Metrics {
     pub produced_records: ShardedCounter,
     /// Bytes of batches sent to consumers.
     pub fetched_bytes: ShardedCounter,
+    /// The sum of [`TopicTraffic::failed_produces`] over all topics, including deleted ones.
+    pub failed_produces: Counter,
+    /// The sum of [`TopicTraffic::failed_fetches`] over all topics, including deleted ones.
+    pub failed_fetches: Counter,
     /// The estimated number of records sent to consumers in Fetch responses. Only the broker's history reports this.
     pub fetched_records: ShardedCounter,
     /// The time to prepare a consumer's Fetch response, without the wait for new records. Only the broker's history

@@ -198,6 +198,17 @@ impl Controller {
         &self.image
     }
 
+    /// Returns whether `record`, which must not have been applied yet, elects a leader that may lack committed records.
+    #[must_use]
+    pub fn is_unclean_election(&self, record: &MetadataRecord<'_>) -> bool {
+        let MetadataRecord::PartitionChange(change) = record else {
+            return false;
+        };
+
+        self.find_partition((change.topic_id, change.partition_id))
+            .is_some_and(|(_, before)| partition_change::is_unclean_election(before, change))
+    }
+
     /// Applies a record of the log.
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
         self.apply_and_track(record);

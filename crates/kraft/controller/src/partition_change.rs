@@ -250,6 +250,24 @@ fn assert_valid_election(
     );
 }
 
+/// Returns whether `change` elects a leader that may lack committed records of the partition `before`.
+pub(crate) fn is_unclean_election(
+    before: &PartitionRegistration,
+    change: &PartitionChangeRecord,
+) -> bool {
+    let elects_leader = change.leader >= 0;
+    let leader = NodeId(change.leader);
+    let was_eligible = before.isr.contains(&leader) || before.elr.contains(&leader);
+
+    // A replica that joins the ISR and becomes the leader in one change is not recovering.
+    let recovery_state = match change.leader_recovery_state {
+        NO_RECOVERY_STATE_CHANGE => before.leader_recovery_state,
+        changed => changed,
+    };
+
+    elects_leader && !was_eligible && recovery_state == LEADER_RECOVERING
+}
+
 /// The value of `PartitionChangeRecord`'s leader field that means that the leader and the leader epoch are unchanged.
 const NO_LEADER_CHANGE: i32 = -2;
 
@@ -457,6 +475,7 @@ fn changed_nodes(before: &[NodeId], next: &[NodeId]) -> Option<Vec<i32>> {
 mod tests {
     use super::{
         LeaderElectionType, PartitionChangeSpec, ReassignmentReplicas, compute_partition_change,
+        is_unclean_election,
     };
     use metadata::PartitionRegistration;
     use types::{LeaderEpoch, NodeId, Uuid};
@@ -661,6 +680,32 @@ mod tests {
         )
         .unwrap();
         assert_eq!(record.leader_recovery_state, 0);
+    }
+
+    #[test]
+    fn election_is_unclean_only_if_the_leader_may_lack_records() {
+        let is_unclean = |before: &PartitionRegistration| {
+            let spec = PartitionChangeSpec {
+                elect: LeaderElectionType::Unclean,
+                offline: nodes(&[1]),
+                ..PartitionChangeSpec::default()
+            };
+            let (_, record) =
+                compute_partition_change(before, spec, |node| node == NodeId(2)).unwrap();
+            is_unclean_election(before, &record)
+        };
+        let still_recovering = PartitionRegistration {
+            leader_recovery_state: 1,
+            ..partition(&[1, 2], &[1], 1)
+        };
+
+        assert!(is_unclean(&partition(&[1, 2], &[1], 1)));
+        assert!(is_unclean(&still_recovering));
+        assert!(!is_unclean(&partition(&[1, 2], &[1, 2], 1)));
+        assert!(
+            !is_unclean(&partition(&[1, 3], &[1], 1)),
+            "no leader is elected"
+        );
     }
 
     #[test]

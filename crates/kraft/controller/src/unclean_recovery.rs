@@ -49,7 +49,7 @@ impl Controller {
         }
     }
 
-    fn find_partition(
+    pub(crate) fn find_partition(
         &self,
         (id, index): (Uuid, i32),
     ) -> Option<(&TopicImage, &PartitionRegistration)> {

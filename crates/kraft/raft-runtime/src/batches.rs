@@ -1,5 +1,6 @@
 //! Appends the controller's records in batches that every node can fetch.
 
+use crate::activity::QuorumActivity;
 use crate::batch_encoding::{BATCH_RECORDS_MAX, batch_lengths, encode_records};
 use crate::publisher::MetadataLogEntry;
 use crate::{LockedQuorumState, MetadataQuorum};
@@ -16,18 +17,31 @@ impl LockedQuorumState {
     }
 
     /// Applies the next batch of the partition sweep, and adds it to the records that are about to be appended.
-    fn add_sweep_batch(&mut self, records: &mut Vec<VersionedRecord>, frames: &mut Vec<Vec<u8>>) {
+    fn add_sweep_batch(
+        &mut self,
+        records: &mut Vec<VersionedRecord>,
+        frames: &mut Vec<Vec<u8>>,
+        activity: &QuorumActivity,
+    ) {
         let first_offset = self.quorum.log_end().plus(records.len() as i64);
         let changes = self.controller.continue_sweep(first_offset);
         let change_frames = encode_records(&changes)
             .expect("a change of a leader or an ISR should encode in its version");
 
-        for (record, _) in &changes {
-            self.controller.apply(record);
-        }
+        self.apply_new_records(&changes, activity);
 
         records.extend(changes);
         frames.extend(change_frames);
+    }
+
+    /// Applies records that the controller has just generated, and counts the unclean elections among them.
+    fn apply_new_records(&mut self, records: &[VersionedRecord], activity: &QuorumActivity) {
+        for (record, _) in records {
+            if self.controller.is_unclean_election(record) {
+                activity.unclean_elections.add(1);
+            }
+            self.controller.apply(record);
+        }
     }
 }
 
@@ -43,12 +57,10 @@ impl MetadataQuorum {
         mut records: Vec<VersionedRecord>,
         mut frames: Vec<Vec<u8>>,
     ) {
-        for (record, _) in &records {
-            inner.controller.apply(record);
-        }
+        inner.apply_new_records(&records, &self.activity);
 
         if inner.is_sweep_due() {
-            inner.add_sweep_batch(&mut records, &mut frames);
+            inner.add_sweep_batch(&mut records, &mut frames, &self.activity);
         }
         self.append_applied(inner, records, &frames);
     }
@@ -58,7 +70,7 @@ impl MetadataQuorum {
         while inner.quorum.is_leader() && inner.controller.is_sweep_due(0) {
             let mut records = Vec::new();
             let mut frames = Vec::new();
-            inner.add_sweep_batch(&mut records, &mut frames);
+            inner.add_sweep_batch(&mut records, &mut frames, &self.activity);
             self.append_applied(inner, records, &frames);
         }
     }

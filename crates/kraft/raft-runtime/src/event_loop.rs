@@ -17,7 +17,7 @@ use crate::snapshot_file::{InvalidSnapshot, LoadedSnapshot, PartialSnapshotFile,
 use crate::wire::{self, ChunkError, DecodedResponse, LeaderAddress, ResponseKind};
 use log_dirs::DiskWriter;
 use metadata::{MetadataImage, MetadataProvenance};
-use network::{PeerAddress, PeerError, ProgressCallback};
+use network::{PeerAddress, PeerError, PeerRequest, PeerTransport, ProgressCallback, ResponseBody};
 use partition_log::checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE;
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
@@ -429,6 +429,7 @@ impl MetadataQuorum {
         inner.has_unsynced_records = true;
 
         let now = self.deps.clock.wall_time();
+        let previous_end = inner.log.log_end();
         match inner.log.append_as_follower(now, bytes) {
             Ok(_) => {}
             Err(partition_log::AppendError::Offline(error)) => return Err(error),
@@ -438,7 +439,12 @@ impl MetadataQuorum {
             ),
         }
 
-        if !inner.quorum.is_leader() {
+        let record_count = inner.log.log_end().0.abs_diff(previous_end.0);
+        if inner.quorum.is_leader() {
+            self.activity.appended_records.add(record_count);
+        } else {
+            self.activity.fetched_records.add(record_count);
+
             let entries = decode_entries(bytes).map_err(|reason| self.read_error(reason))?;
             inner.pending.extend(entries);
         }
@@ -477,24 +483,49 @@ impl MetadataQuorum {
             outbound.on_progress = Some(self.progress_callback(to));
         }
 
-        let weak_self = self.weak_self.clone();
-        let peer_address = address.clone();
-        let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
-            if let Some(quorum) = weak_self.upgrade() {
-                match outcome {
-                    Ok(body) => quorum.on_peer_response(to, &peer_address, kind, &body),
-                    Err(error) => quorum.on_peer_error(to, &peer_address, kind, &error),
-                }
-            }
-        };
-
         // The response to a voter change can be slow, and must not block replication on the same connection.
         let transport = if kind.is_voter_change() {
             &self.deps.voter_change_transport
         } else {
             &self.deps.peer_transport
         };
-        transport.send(&address, outbound, Box::new(on_response));
+
+        let peer_address = address.clone();
+        self.send_to_peer(
+            transport.as_ref(),
+            &address,
+            outbound,
+            move |quorum, outcome| match outcome {
+                Ok(body) => quorum.on_peer_response(to, &peer_address, kind, &body),
+                Err(error) => quorum.on_peer_error(to, &peer_address, kind, &error),
+            },
+        );
+    }
+
+    /// Sends a Raft request, and counts it and its response. Calls `on_outcome` unless the quorum has been dropped.
+    fn send_to_peer(
+        &self,
+        transport: &dyn PeerTransport,
+        address: &PeerAddress,
+        request: PeerRequest,
+        on_outcome: impl FnOnce(&Self, Result<ResponseBody, PeerError>) + Send + 'static,
+    ) {
+        self.activity.requests.add(1);
+        self.activity.request_bytes.add(request.body.len() as u64);
+
+        let weak_self = self.weak_self.clone();
+        let on_response = move |outcome: Result<ResponseBody, PeerError>| {
+            let Some(quorum) = weak_self.upgrade() else {
+                return;
+            };
+
+            if let Ok(body) = &outcome {
+                quorum.activity.responses.add(1);
+                quorum.activity.response_bytes.add(body.len() as u64);
+            }
+            on_outcome(&quorum, outcome);
+        };
+        transport.send(address, request, Box::new(on_response));
     }
 
     /// Decodes another node's response and queues it for the Raft state machine.
@@ -580,20 +611,14 @@ impl MetadataQuorum {
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, position);
         outbound.on_progress = Some(self.progress_callback(from));
 
-        let weak_self = self.weak_self.clone();
-        let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
-            let Some(quorum) = weak_self.upgrade() else {
-                return;
-            };
+        let transport = self.deps.peer_transport.as_ref();
+        self.send_to_peer(transport, &address, outbound, move |quorum, outcome| {
             let chunk = match outcome {
                 Ok(body) => wire::SnapshotChunk::from_response_body(&body),
                 Err(error) => Err(ChunkError::Transport(error)),
             };
             quorum.queue_snapshot_chunk(from, snapshot, chunk);
-        };
-        self.deps
-            .peer_transport
-            .send(&address, outbound, Box::new(on_response));
+        });
     }
 
     /// Queues the outcome of a FetchSnapshot request for the quorum thread, and logs a failure.

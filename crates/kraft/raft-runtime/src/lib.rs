@@ -12,6 +12,7 @@
 //! Every node has the log, but only the active controller generates records. The other nodes apply committed records. A
 //! newly elected controller starts from the committed records plus the uncommitted tail of its log.
 
+mod activity;
 mod batch_encoding;
 mod batches;
 mod bootstrap;
@@ -71,6 +72,7 @@ use telemetry::Metrics;
 use tokio::sync::Notify;
 use types::{ApiError, AwaitedOffset, Clock, ErrorCode, NodeId, Offset, Timestamp, Uuid};
 
+pub use activity::QuorumActivity;
 pub use bootstrap::{
     BootstrapSnapshot, feature_level, format_log_dirs, initial_feature_records, initial_voter,
 };
@@ -84,6 +86,7 @@ pub use load::{LoadedMetadata, MetadataDirState, load};
 pub use names::{METADATA_DIR, METADATA_TOPIC};
 pub use nodes::NodeAddressBook;
 pub use publisher::MetadataListener;
+pub use raft::QuorumRole;
 pub use recovery::{MetadataCopy, recoveries_before};
 pub use snapshot::SnapshotConfig;
 pub use status::{QuorumStatus, ReplicaStatus};
@@ -147,6 +150,7 @@ pub struct MetadataQuorum {
     /// Notified when the leader in `status` changes or becomes unknown.
     leader_changed: Notify,
     peer_failures: PeerFailures,
+    activity: QuorumActivity,
     failed: OnceLock<DiskError>,
     damage: LogDamage,
     /// A copy of [`Quorum::committed_position`] that can be read without the quorum lock.
@@ -217,6 +221,7 @@ impl MetadataQuorum {
             status: ArcSwap::from_pointee(status),
             leader_changed: Notify::new(),
             peer_failures: PeerFailures::default(),
+            activity: QuorumActivity::new(deps.clock.monotonic()),
             failed: OnceLock::new(),
             damage: LogDamage::default(),
             committed_position: Mutex::new(EpochEnd::EMPTY),
@@ -541,6 +546,11 @@ impl MetadataQuorum {
             inner.pending.drain(..committed_count).collect()
         };
         inner.executed_requests.on_committed(&entries);
+        if inner.quorum.is_leader() {
+            let now = self.deps.clock.wall_time();
+            self.activity
+                .on_committed(&entries, inner.quorum.epoch(), now);
+        }
 
         // The active controller's image includes the uncommitted records, so it can be published only if none remain.
         let image = if is_all_committed && inner.quorum.is_leader() {
@@ -565,6 +575,11 @@ impl MetadataQuorum {
         self.status
             .load()
             .with_leader_caught_up_at(self.node, self.deps.clock.wall_time())
+    }
+
+    /// Returns the counts of this node's work in the quorum.
+    pub fn activity(&self) -> &QuorumActivity {
+        &self.activity
     }
 
     /// Returns whether this node is a voter. After a disk replacement, it is not until the quorum lists its new

@@ -2,11 +2,11 @@
 
 use crate::nodes::NodeAddressBook;
 use network::PeerAddress;
-use raft::{Quorum, ReplicaState, VoterState};
+use raft::{Quorum, QuorumRole, ReplicaState, VoterState};
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
-/// The quorum state, as reported by DescribeQuorum.
+/// The quorum state, as reported by DescribeQuorum and the metrics.
 #[derive(Clone, Debug)]
 pub struct QuorumStatus {
     /// The leader of this epoch.
@@ -15,6 +15,10 @@ pub struct QuorumStatus {
     pub leader_address: Option<PeerAddress>,
     /// The quorum's epoch.
     pub epoch: LeaderEpoch,
+    /// This node's role in the epoch.
+    pub role: QuorumRole,
+    /// The candidate that this node has voted for in the epoch.
+    pub voted_for: Option<NodeId>,
     /// The kraft.version level; 0 for a static quorum.
     pub kraft_version: i16,
     /// The high watermark. All records below it are committed.
@@ -118,6 +122,8 @@ impl QuorumStatus {
             leader: leader.unwrap_or(NodeId::NONE),
             leader_address: leader.and_then(|leader| nodes.address(leader)),
             epoch: quorum.epoch(),
+            role: quorum.role(),
+            voted_for: quorum.voted_for(),
             kraft_version: quorum.voter_history().latest().kraft_version,
             high_watermark: quorum.high_watermark(),
             log_start: quorum.log_epochs().epoch_before_start().end,

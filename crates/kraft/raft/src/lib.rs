@@ -25,7 +25,8 @@ pub use message::{
     VoterChange, VoterChangeOutcome,
 };
 pub use quorum::{
-    Quorum, QuorumTimeouts, RaftInput, RaftOutput, ReplicaState, RequestId, Settings, VoterState,
+    Quorum, QuorumRole, QuorumTimeouts, RaftInput, RaftOutput, ReplicaState, RequestId, Settings,
+    VoterState,
 };
 pub use snapshot::{SnapshotError, SnapshotId, SnapshotReader, SnapshotWriter};
 pub use voters::{VoterHistory, VoterSet};

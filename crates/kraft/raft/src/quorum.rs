@@ -31,6 +31,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
+pub use election::QuorumRole;
+
 /// The highest epoch that this node adopts from another node's request, unless the epoch is just one above its own. The
 /// epoch is persisted and never decreases, so accepting a value near `i32::MAX` would leave no epochs for later
 /// elections.
@@ -539,6 +541,12 @@ impl Quorum {
         } else {
             Some(leader)
         }
+    }
+
+    /// Returns the candidate that this node has voted for in the current epoch, which may be the node itself.
+    #[must_use]
+    pub fn voted_for(&self) -> Option<NodeId> {
+        self.state.voted.map(|(candidate, _)| candidate)
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.

@@ -18,7 +18,7 @@ use committed::CommittedRecords;
 use groups::ConsumerGroupsModel;
 use history::{HistoryRecorder, RecordSource};
 use log::LogModel;
-use raft_runtime::{QuorumStatus, ReplicaStatus};
+use raft_runtime::{QuorumRole, QuorumStatus, ReplicaStatus};
 use types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicIdPartition, Uuid};
 
 const KEY: TopicIdPartition = TopicIdPartition {
@@ -137,6 +137,8 @@ fn quorum_status(epoch: i32, high_watermark: i64, log_end: i64) -> QuorumStatus 
         leader: NodeId(epoch),
         leader_address: None,
         epoch: LeaderEpoch(epoch),
+        role: QuorumRole::Follower,
+        voted_for: None,
         kraft_version: 0,
         high_watermark: Offset(high_watermark),
         log_start: Offset::ZERO,

@@ -1,4 +1,5 @@
 //! Tests the shipped dashboard and alerts with a real Prometheus that scrapes a node. Every query must return data.
+//! So must the series that Strimzi's dashboards need.
 
 use super::cli_commands::{Cli, thalweg_binary};
 use super::metrics::{http_get, reserve_address};
@@ -15,6 +16,48 @@ use std::process::Command;
 
 /// The prefixes of metric names in the alerts.
 const METRIC_PREFIXES: [&str; 4] = ["kafka_", "thalweg_", "process_", "up"];
+
+/// The series of a node that Strimzi's Kafka and KRaft dashboards and alerts query, with the labels that they need.
+/// The quorum's commit latency is missing, because a node reports it only for a short time after a commit.
+const STRIMZI_SERIES: [&str; 37] = [
+    "kafka_cluster_partition_atminisr{topic='rides',partition='0'}",
+    "kafka_cluster_partition_replicascount{topic='rides',partition='0'}",
+    "kafka_cluster_partition_underminisr{topic='rides',partition='0'}",
+    "kafka_controller_controllerstats_uncleanleaderelections_total",
+    "kafka_controller_kafkacontroller_activecontrollercount",
+    "kafka_controller_kafkacontroller_offlinepartitionscount",
+    "kafka_log_log_size{topic='rides',partition='0'}",
+    "kafka_log_logmanager_offlinelogdirectorycount",
+    "kafka_network_socketserver_networkprocessoravgidle_percent",
+    "kafka_server_brokertopicmetrics_bytesin_total{topic='rides'}",
+    "kafka_server_brokertopicmetrics_bytesout_total{topic='rides'}",
+    "kafka_server_brokertopicmetrics_failedfetchrequests_total{topic='rides'}",
+    "kafka_server_brokertopicmetrics_failedproducerequests_total{topic='rides'}",
+    "kafka_server_brokertopicmetrics_messagesin_total{topic='rides'}",
+    "kafka_server_brokertopicmetrics_totalfetchrequests_total{topic='rides'}",
+    "kafka_server_brokertopicmetrics_totalproducerequests_total{topic='rides'}",
+    "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+    "kafka_server_kafkaserver_linux_disk_read_bytes",
+    "kafka_server_kafkaserver_linux_disk_write_bytes",
+    "kafka_server_raftchannelmetrics_incoming_byte_total",
+    "kafka_server_raftchannelmetrics_outgoing_byte_total",
+    "kafka_server_raftchannelmetrics_request_total",
+    "kafka_server_raftchannelmetrics_response_total",
+    "kafka_server_raftmetrics_append_records_rate",
+    "kafka_server_raftmetrics_current_epoch",
+    "kafka_server_raftmetrics_current_leader",
+    "kafka_server_raftmetrics_current_state{current_state='leader'}",
+    "kafka_server_raftmetrics_current_vote",
+    "kafka_server_raftmetrics_fetch_records_rate",
+    "kafka_server_raftmetrics_high_watermark",
+    "kafka_server_raftmetrics_log_end_offset",
+    "kafka_server_replicamanager_leadercount",
+    "kafka_server_replicamanager_partitioncount",
+    "kafka_server_replicamanager_underminisrpartitioncount",
+    "kafka_server_replicamanager_underreplicatedpartitions",
+    "kafka_server_socket_server_metrics_connection_count{listener='PLAINTEXT'}",
+    "process_open_fds",
+];
 
 pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
@@ -54,6 +97,7 @@ pub(super) fn dashboard_and_alerts(context: &ScenarioContext<'_>) -> Result<(), 
     let alerts = std::fs::read_to_string(workspace_root().join("packaging/monitoring/alerts.yml"))
         .context("reading the alerts")?;
     queries.extend(alert_metric_names(&alerts));
+    queries.extend(STRIMZI_SERIES.map(str::to_owned));
     for query in queries {
         let query = query
             .replace("$__rate_interval", "1m")
@@ -132,7 +176,11 @@ fn check_with_promtool(
     metrics: &str,
 ) -> Result<(), TestError> {
     let promtool = bin.join("promtool");
-    for (label, file) in [("rules", "alerts.yml"), ("config", "prometheus.yml")] {
+    for (label, file) in [
+        ("rules", "alerts.yml"),
+        ("config", "prometheus.yml"),
+        ("config", "prometheus-strimzi.yml"),
+    ] {
         let file = workspace_root().join("packaging/monitoring").join(file);
         run(
             Command::new(&promtool).args(["check", label]).arg(file),

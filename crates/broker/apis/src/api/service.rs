@@ -192,30 +192,46 @@ fn trace_response(trace: Rc<RequestTrace>, outgoing: OutgoingResponse) -> Outgoi
     }
 }
 
-/// Records connection events in the metrics.
-pub struct ConnectionMetrics(pub Arc<Metrics>);
+/// Records the connection events of one listener in the metrics.
+pub struct ConnectionMetrics {
+    node: Arc<Metrics>,
+    listener_connections: Arc<telemetry::Gauge>,
+}
+
+impl ConnectionMetrics {
+    /// Adds the listener with this name to `metrics`.
+    #[must_use]
+    pub fn new(metrics: &Arc<Metrics>, listener: &str) -> Self {
+        Self {
+            node: Arc::clone(metrics),
+            listener_connections: metrics.listener_connections.register(listener),
+        }
+    }
+}
 
 impl ConnectionObserver for ConnectionMetrics {
     fn connection_opened(&self, _listener: &str) {
-        self.0.accepted.add(1);
-        self.0.connections.add(1);
+        self.node.accepted.add(1);
+        self.node.connections.add(1);
+        self.listener_connections.add(1);
     }
     fn connection_closed(&self, _listener: &str) {
-        self.0.connections.add(-1);
+        self.node.connections.add(-1);
+        self.listener_connections.add(-1);
     }
     fn connection_refused(&self, _listener: &str) {
-        self.0.rejected_connections.add(1);
+        self.node.rejected_connections.add(1);
     }
     fn request_memory_blocked(&self) {
-        self.0.request_memory_waits.add(1);
+        self.node.request_memory_waits.add(1);
     }
     fn slow_request_closed(&self) {
-        self.0.slow_connections_closed.add(1);
+        self.node.slow_connections_closed.add(1);
     }
     fn bytes_received(&self, bytes: usize) {
-        self.0.received_bytes.add(bytes as u64);
+        self.node.received_bytes.add(bytes as u64);
     }
     fn bytes_sent(&self, bytes: usize) {
-        self.0.sent_bytes.add(bytes as u64);
+        self.node.sent_bytes.add(bytes as u64);
     }
 }

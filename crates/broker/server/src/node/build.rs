@@ -577,7 +577,7 @@ fn bind_listeners(
         options.tls = authentication.tls(&listener.name);
         options.request_memory = Arc::clone(request_memory);
         options.response_memory = Arc::clone(&reply_memory);
-        options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
+        options.observer = Arc::new(ConnectionMetrics::new(metrics, &listener.name));
 
         let resolved = resolve_bind_address(listener)?;
         let (socket, address) =

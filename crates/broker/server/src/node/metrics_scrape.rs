@@ -7,14 +7,17 @@ mod groups;
 mod health;
 mod mirrors;
 mod process;
+mod quorum;
 
+use super::threads::{CLIENT_LOOP_NAME, CONTROLLER_LOOP_NAME};
 use apis::Broker;
 use config::keys;
 use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, TopicImage};
+use node_context::NodeContext;
 use std::fmt::Display;
 use std::sync::Arc;
 use telemetry::{
-    Counter, Gauge, HardLimit, Metrics, PrometheusWriter, RequestKind, ServiceStatus, TopicTraffic,
+    Gauge, HardLimit, Metrics, PrometheusWriter, RequestKind, ServiceStatus, TopicTraffic,
 };
 
 /// Renders the metrics as text.
@@ -37,6 +40,8 @@ pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus])
     process::write_service_metrics(services, &mut out);
     health::write_health_metrics(broker, &mut out);
     write_node_metrics(broker, &image, &mut out);
+    write_network_metrics(context, &mut out);
+    quorum::write_quorum_metrics(context, &mut out);
     mirrors::write_mirror_metrics(broker, &image, &mut out);
     write_traffic_metrics(broker, &image, &mut out);
 
@@ -212,6 +217,10 @@ fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut Promethe
     }
 
     write_kafka_gauges(metrics, out);
+    // Strimzi's dashboard counts the nodes that have these series as brokers.
+    if context.config.roles.broker {
+        write_replica_manager_gauges(metrics, out);
+    }
 }
 
 /// Writes the node's gauges under the names that Kafka's JMX exporter gives them.
@@ -231,24 +240,58 @@ fn write_kafka_gauges(metrics: &telemetry::Metrics, out: &mut PrometheusWriter) 
             "kafka_log_logmanager_offlinelogdirectorycount",
             &metrics.offline_log_dirs,
         ),
+    ] {
+        out.write(name, [([], gauge.get())]);
+    }
+}
+
+/// Writes the gauges that Kafka has only on brokers.
+fn write_replica_manager_gauges(metrics: &Metrics, out: &mut PrometheusWriter) {
+    let replicas = &metrics.replicas;
+
+    for (name, gauge) in [
+        ("leadercount", &replicas.leader_count),
+        ("partitioncount", &metrics.partitions),
         (
-            "kafka_server_replicamanager_leadercount",
-            &replicas.leader_count,
-        ),
-        (
-            "kafka_server_replicamanager_partitioncount",
-            &metrics.partitions,
-        ),
-        (
-            "kafka_server_replicamanager_underreplicatedpartitions",
+            "underreplicatedpartitions",
             &replicas.under_replicated_partitions,
         ),
         (
-            "kafka_server_replicamanager_underminisrpartitioncount",
+            "underminisrpartitioncount",
             &replicas.under_min_isr_partitions,
         ),
     ] {
-        out.write(name, [([], gauge.get())]);
+        let name = format!("kafka_server_replicamanager_{name}");
+        out.write(&name, [([], gauge.get())]);
+    }
+}
+
+/// Writes the connections of each listener, and how idle the event loops that serve them are.
+fn write_network_metrics(context: &NodeContext, out: &mut PrometheusWriter) {
+    let connections = context.metrics.listener_connections.counts();
+    let by_listener = connections
+        .iter()
+        .map(|(listener, count)| ([listener as &dyn Display], *count));
+    out.write(
+        "kafka_server_socket_server_metrics_connection_count",
+        by_listener,
+    );
+
+    let loop_name = if context.config.roles.broker {
+        CLIENT_LOOP_NAME
+    } else {
+        CONTROLLER_LOOP_NAME
+    };
+    let Some(idle_fraction) = context.metrics.event_loops.recent_idle_fraction(loop_name) else {
+        return;
+    };
+
+    // An event loop does the work of both of Kafka's thread pools.
+    for name in [
+        "kafka_network_socketserver_networkprocessoravgidle_percent",
+        "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+    ] {
+        out.write(name, [([], idle_fraction)]);
     }
 }
 
@@ -263,26 +306,36 @@ fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut Prome
     }
 
     let metrics = &broker.context.metrics;
-    type TrafficCounterAccessor = fn(&TopicTraffic) -> &Counter;
-    let rows: [(&str, u64, TrafficCounterAccessor); 5] = [
+    type TrafficCounterAccessor = fn(&TopicTraffic) -> u64;
+    let rows: [(&str, u64, TrafficCounterAccessor); 7] = [
         ("bytesin", metrics.produced_bytes.get(), |traffic| {
-            &traffic.produced_bytes
+            traffic.produced_bytes.get()
         }),
         ("bytesout", metrics.fetched_bytes.get(), |traffic| {
-            &traffic.fetched_bytes
+            traffic.fetched_bytes.get()
         }),
         ("messagesin", metrics.produced_records.get(), |traffic| {
-            &traffic.produced_records
+            traffic.produced_records.get()
         }),
         (
             "totalproducerequests",
             metrics.requests.count(RequestKind::PRODUCE),
-            |traffic| &traffic.produced_batches,
+            |traffic| traffic.produced_batches.get() + traffic.failed_produces.get(),
         ),
         (
             "totalfetchrequests",
             metrics.requests.count(RequestKind::ConsumerFetch),
-            |traffic| &traffic.fetches,
+            |traffic| traffic.fetches.get(),
+        ),
+        (
+            "failedproducerequests",
+            metrics.failed_produces.get(),
+            |traffic| traffic.failed_produces.get(),
+        ),
+        (
+            "failedfetchrequests",
+            metrics.failed_fetches.get(),
+            |traffic| traffic.failed_fetches.get(),
         ),
     ];
 
@@ -292,7 +345,7 @@ fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut Prome
 
         let per_topic = topics
             .iter()
-            .map(|(topic, traffic)| ([topic as &dyn Display], counter(traffic).get()));
+            .map(|(topic, traffic)| ([topic as &dyn Display], counter(traffic)));
         out.write(&name, per_topic);
     }
 }
@@ -355,7 +408,7 @@ fn write_partition_metrics(led: &[LeaderPartitionStats<'_>], out: &mut Prometheu
     out.write("kafka_topic_partitions", partition_counts);
 
     type PartitionStatAccessor = fn(&LeaderPartitionStats<'_>) -> i64;
-    let rows: [(&str, PartitionStatAccessor); 10] = [
+    let rows: [(&str, PartitionStatAccessor); 11] = [
         ("kafka_topic_partition_current_offset", |stats| {
             stats.high_watermark
         }),
@@ -381,6 +434,9 @@ fn write_partition_metrics(led: &[LeaderPartitionStats<'_>], out: &mut Prometheu
         }),
         ("kafka_cluster_partition_atminisr", |stats| {
             (stats.isr_size == stats.min_isr).into()
+        }),
+        ("kafka_cluster_partition_replicascount", |stats| {
+            stats.replicas as i64
         }),
         ("kafka_log_log_size", |stats| {
             i64::try_from(stats.bytes).unwrap_or(i64::MAX)

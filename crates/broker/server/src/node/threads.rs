@@ -35,7 +35,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often an idle scrubber checks for work.
 const SCRUBBER_IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The name of the event loop for controller listeners.
-const CONTROLLER_LOOP_NAME: &str = "controller-loop";
+pub(super) const CONTROLLER_LOOP_NAME: &str = "controller-loop";
+/// The start of the thread names of the event loops that serve clients.
+pub(super) const CLIENT_LOOP_NAME: &str = "loop";
 /// How often key and certificate files are checked for changes.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a certificate that expires soon is logged.
@@ -67,7 +69,8 @@ impl Node {
             self.start_event_loops(CONTROLLER_LOOP_NAME, 1, for_controllers, &shutdown)?;
         controller_listeners.start_accepting()?;
 
-        let mut listeners = self.start_event_loops("loop", client_loops, for_clients, &shutdown)?;
+        let mut listeners =
+            self.start_event_loops(CLIENT_LOOP_NAME, client_loops, for_clients, &shutdown)?;
         // The quorum's only voter is already unfenced. Other brokers open these from their heartbeat thread.
         if self.broker.context.was_ever_unfenced() {
             listeners.start_accepting()?;

@@ -145,6 +145,87 @@ async fn metrics_tell_the_leaders_sync_from_a_slow_follower() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn kafka_metrics_report_each_nodes_part_in_the_quorum_and_its_rejected_batches() {
+    let pages = tokio::task::unconstrained(scrape_after_corrupt_batches()).await;
+    let value = |page: &str, series: &str| -> Option<f64> {
+        let prefix = format!("kafka_server_{series} ");
+        let line = page.lines().find_map(|line| line.strip_prefix(&prefix))?;
+        line.parse().ok()
+    };
+    let is_positive = |page: &str, series: &str| value(page, series) > Some(0.0);
+
+    let leader = value(&pages[0], "raftmetrics_current_leader");
+    assert!(leader > Some(0.0), "{}", pages[0]);
+
+    for (node, page) in NODE_IDS.into_iter().zip(&pages) {
+        assert_eq!(value(page, "raftmetrics_current_leader"), leader);
+        assert!(is_positive(page, "raftmetrics_high_watermark"), "{page}");
+        assert!(
+            is_positive(page, "raftchannelmetrics_request_total"),
+            "{page}"
+        );
+        assert!(
+            is_positive(page, "raftchannelmetrics_incoming_byte_total"),
+            "{page}"
+        );
+
+        let role = if leader == Some(f64::from(node)) {
+            assert_eq!(value(page, "raftmetrics_current_vote"), leader);
+            assert!(
+                is_positive(page, "raftmetrics_append_records_rate"),
+                "{page}"
+            );
+            assert!(
+                value(page, "raftmetrics_commit_latency_avg").is_some(),
+                "{page}"
+            );
+            "leader"
+        } else {
+            assert!(
+                is_positive(page, "raftmetrics_fetch_records_rate"),
+                "{page}"
+            );
+            assert_eq!(value(page, "raftmetrics_append_records_rate"), Some(0.0));
+            assert_eq!(value(page, "raftmetrics_commit_latency_avg"), None);
+            "follower"
+        };
+        let state = format!(r#"raftmetrics_current_state{{current_state="{role}"}}"#);
+        assert_eq!(value(page, &state), Some(1.0), "{page}");
+    }
+
+    let rejected = Some(KEYED.batches_per_request as f64);
+    for series in [
+        "brokertopicmetrics_failedproducerequests_total",
+        r#"brokertopicmetrics_failedproducerequests_total{topic="t"}"#,
+        r#"brokertopicmetrics_totalproducerequests_total{topic="t"}"#,
+    ] {
+        assert_eq!(value(&pages[0], series), rejected, "{series}");
+        assert_eq!(value(&pages[1], series), Some(0.0), "{series}");
+    }
+}
+
+/// Sends node 1 a request whose batches have a wrong checksum. Returns the metrics of each node.
+async fn scrape_after_corrupt_batches() -> Vec<String> {
+    let workload = Workload {
+        name: "kafka-metrics",
+        ..KEYED
+    };
+    let mut traffic = Traffic::start(&workload).await;
+    traffic.cluster.advance(1).await;
+
+    *traffic.batch.last_mut().expect("the batch has records") ^= 1;
+    let response = traffic.produce(1, 0);
+    traffic.cluster.run_until_idle();
+    assert!(response.lock().is_some());
+
+    let mut pages = Vec::new();
+    for node in traffic.cluster.nodes() {
+        pages.push(node.scrape_metrics().await);
+    }
+    pages
+}
+
 /// Produces to node 1, whose sync takes 250 ms while that of node 3 takes 750 ms. Returns the metrics of node 1.
 async fn produce_with_stalled_disks() -> String {
     let workload = Workload {

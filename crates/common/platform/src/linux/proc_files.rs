@@ -19,6 +19,7 @@ pub fn process_usage() -> ProcessUsage {
     let stat = read_to_string("/proc/self/stat").unwrap_or_default();
     let system_stat = read_to_string("/proc/stat").unwrap_or_default();
     let status = read_to_string("/proc/self/status").unwrap_or_default();
+    let io = read_to_string("/proc/self/io").unwrap_or_default();
 
     ProcessUsage {
         cpu_seconds: cpu_seconds(&stat),
@@ -26,6 +27,8 @@ pub fn process_usage() -> ProcessUsage {
         resident_bytes: memory_bytes(&status, "VmRSS:"),
         anonymous_bytes: memory_bytes(&status, "RssAnon:"),
         open_descriptors: read_dir("/proc/self/fd").ok().map(Iterator::count),
+        disk_read_bytes: io_bytes(&io, "read_bytes:"),
+        disk_written_bytes: io_bytes(&io, "write_bytes:"),
     }
 }
 
@@ -109,6 +112,11 @@ fn memory_bytes(status: &str, field: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
+fn io_bytes(io: &str, field: &str) -> Option<u64> {
+    let value = io.lines().find_map(|line| line.strip_prefix(field))?;
+    value.trim().parse().ok()
+}
+
 /// Formats `17 (loop-0) S 1 ..` as `loop-0 S`.
 fn format_thread_state(stat: &str) -> Option<String> {
     let (_, rest) = stat.split_once('(')?;
@@ -151,6 +159,15 @@ mod tests {
             ),
             (None, None, None)
         );
+    }
+
+    #[test]
+    fn disk_traffic_is_parsed_from_proc_io() {
+        let io = "rchar: 9\nread_bytes: 512\ncancelled_write_bytes: 1\nwrite_bytes: 4096\n";
+
+        assert_eq!(super::io_bytes(io, "read_bytes:"), Some(512));
+        assert_eq!(super::io_bytes(io, "write_bytes:"), Some(4096));
+        assert_eq!(super::io_bytes("", "read_bytes:"), None);
     }
 
     #[test]

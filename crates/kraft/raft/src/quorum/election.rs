@@ -34,6 +34,41 @@ use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, Uuid};
 /// Maximum number of replicas that a leader tracks.
 const REPLICAS_MAX: usize = 1_000;
 
+/// The role of a node as it is reported to operators, in Kafka's terms.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuorumRole {
+    /// The node knows no leader, and is not running for election.
+    Unattached,
+    /// The node is a voter, and fetches from the leader.
+    Follower,
+    /// The node is not a voter, and fetches from the leader.
+    Observer,
+    /// The node is collecting pre-votes.
+    Prospective,
+    /// The node is collecting votes.
+    Candidate,
+    /// The node leads the epoch.
+    Leader,
+    /// The node has given up the leadership of the epoch.
+    Resigned,
+}
+
+impl QuorumRole {
+    /// Returns the name that Kafka's `current-state` metric has for the role.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unattached => "unattached",
+            Self::Follower => "follower",
+            Self::Observer => "observer",
+            Self::Prospective => "prospective",
+            Self::Candidate => "candidate",
+            Self::Leader => "leader",
+            Self::Resigned => "resigned",
+        }
+    }
+}
+
 /// The role of a node in its epoch.
 #[derive(Clone, Debug)]
 pub(super) enum Role {
@@ -122,6 +157,22 @@ impl Campaign {
 }
 
 impl Quorum {
+    /// Returns this node's role in the current epoch.
+    #[must_use]
+    pub fn role(&self) -> QuorumRole {
+        match &self.role {
+            Role::Starting | Role::Unattached { .. } => QuorumRole::Unattached,
+            Role::Follower(_) if self.is_voter() => QuorumRole::Follower,
+            Role::Follower(_) => QuorumRole::Observer,
+            Role::Campaigning(campaign) if campaign.kind == VoteKind::PreVote => {
+                QuorumRole::Prospective
+            }
+            Role::Campaigning(_) => QuorumRole::Candidate,
+            Role::Leader(_) => QuorumRole::Leader,
+            Role::Resigned { .. } => QuorumRole::Resigned,
+        }
+    }
+
     /// Returns when the server must next send [`super::RaftInput::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<MonotonicTime> {

@@ -178,6 +178,7 @@ fn append_all(
                     target,
                     &mut decompressed_left,
                 )
+                .inspect_err(|error| count_rejected(manager, caller, topic, data.index, error))
             });
 
             match appended {
@@ -560,6 +561,27 @@ fn count_produced(
     partition.topic_traffic_stats.produced_batches.add(1);
     partition.topic_traffic_stats.produced_bytes.add(bytes);
     partition.topic_traffic_stats.produced_records.add(records);
+}
+
+/// Adds a batch that its partition has rejected to the metrics of the node and of the topic.
+///
+/// The partition is looked up again, so that a successful append does not pay for a second reference to it.
+#[cold]
+fn count_rejected(
+    manager: &ReplicaManager,
+    caller: &Caller,
+    topic: &TopicProduceData<'_>,
+    index: i32,
+    rejection: &ProduceError,
+) {
+    if is_leader_change(&rejection.error) {
+        return;
+    }
+
+    manager.context.metrics.failed_produces.add(1);
+    if let Ok(partition) = find_partition(manager, caller, topic, index) {
+        partition.topic_traffic_stats.failed_produces.add(1);
+    }
 }
 
 /// Adds the current leader and the log start offset to the error of a failed append, where they apply.

@@ -1,4 +1,4 @@
-//! Process metrics, under the names that Prometheus client libraries use.
+//! Process metrics, under the names that Prometheus client libraries and Kafka use.
 
 use telemetry::{PrometheusWriter, ServiceStatus};
 
@@ -20,6 +20,21 @@ pub(super) fn write_process_metrics(out: &mut PrometheusWriter) {
     }
     if let Some(count) = usage.open_descriptors {
         out.write("process_open_fds", [([], count)]);
+    }
+
+    for (name, bytes) in [
+        (
+            "kafka_server_kafkaserver_linux_disk_read_bytes",
+            usage.disk_read_bytes,
+        ),
+        (
+            "kafka_server_kafkaserver_linux_disk_write_bytes",
+            usage.disk_written_bytes,
+        ),
+    ] {
+        if let Some(bytes) = bytes {
+            out.write(name, [([], bytes)]);
+        }
     }
 }
 

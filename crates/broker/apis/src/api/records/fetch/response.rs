@@ -193,7 +193,10 @@ impl<'a> ResponseBuilder<'a> {
 
                 data
             }
-            Err(error) => partition_error(self.broker, self.caller, target, &error),
+            Err(error) => {
+                self.count_failed(target, &error);
+                partition_error(self.broker, self.caller, target, &error)
+            }
         };
 
         let leader = data.current_leader.leader_id;
@@ -220,6 +223,16 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
+    fn count_failed(&self, target: &FetchTarget, error: &ApiError) {
+        if self.plan.is_consumer
+            && !is_routine_error(error.code)
+            && let Ok(partition) = &target.partition
+        {
+            partition.topic_traffic_stats.failed_fetches.add(1);
+            self.broker.context.metrics.failed_fetches.add(1);
+        }
+    }
+
     fn encode(mut self) -> Result<OutgoingResponse, ProtocolError> {
         let is_inter_broker = self.plan.follower.is_some();
 
@@ -237,6 +250,23 @@ impl<'a> ResponseBuilder<'a> {
             ..self.caller.encode(&self.response, self.files)?
         })
     }
+}
+
+/// Returns whether a consumer handles this error by refreshing its metadata or resetting its offset. As in Kafka, such
+/// a fetch does not count as failed.
+fn is_routine_error(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NotLeaderOrFollower
+            | ErrorCode::FencedLeaderEpoch
+            | ErrorCode::UnknownLeaderEpoch
+            | ErrorCode::ReplicaNotAvailable
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::InconsistentTopicId
+            | ErrorCode::OffsetNotAvailable
+            | ErrorCode::OffsetOutOfRange
+    )
 }
 
 fn idle_offsets(read: &ReadOutcome) -> IdleOffsets {
