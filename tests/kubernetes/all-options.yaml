@@ -21,7 +21,7 @@ external:
   annotations:
     external-dns.alpha.kubernetes.io/hostname: broker-{id}.kafka.example
 services: {console: true, schemaRegistry: true, restProxy: true, sql: true}
-serviceMonitor: {enabled: true, labels: {release: prometheus}}
+serviceMonitor: {enabled: true, strimziLabels: true, labels: {release: prometheus}}
 spread: {hosts: required, zones: required}
 nodeSelector: {pool: kafka}
 tolerations:

@@ -100,6 +100,8 @@ serviceMonitor:
   # Requires the Prometheus Operator.
   enabled: false
   interval: 30s
+  # Adds the labels that Strimzi's dashboards and alerts need to the metrics.
+  strimziLabels: false
   labels: {}
 
 prometheusRule:

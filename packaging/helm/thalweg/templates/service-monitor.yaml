@@ -11,5 +11,14 @@ spec:
     matchLabels:
       {{- include "thalweg.selector" . | nindent 6 }}
   endpoints:
-    - {port: metrics, interval: {{ quote .Values.serviceMonitor.interval }}}
+    - port: metrics
+      interval: {{ quote .Values.serviceMonitor.interval }}
+      {{- if .Values.serviceMonitor.strimziLabels }}
+      # The Prometheus Operator adds `namespace` itself.
+      relabelings:
+        - {action: replace, targetLabel: kubernetes_pod_name, sourceLabels: [__meta_kubernetes_pod_name]}
+        - {action: replace, targetLabel: strimzi_io_cluster, replacement: {{ quote $name }}}
+        - {action: replace, targetLabel: strimzi_io_name, replacement: {{ printf "%s-kafka" $name | quote }}}
+        - {action: replace, targetLabel: container, replacement: kafka}
+      {{- end }}
 {{- end }}

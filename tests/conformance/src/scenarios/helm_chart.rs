@@ -1,6 +1,6 @@
 //! Checks of the Helm chart that need no Kubernetes cluster. `cargo xtask kubernetes` runs the chart on a real one.
 
-use super::cli_commands::thalweg_binary;
+use super::cli_commands::{ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::{ScenarioContext, workspace_root};
@@ -54,6 +54,7 @@ pub(super) fn renders_valid_configs(ctx: &ScenarioContext<'_>) -> Result<(), Tes
     check_node_config(ctx, &combined, 0)?;
     check_node_config(ctx, &combined, 3)?;
     check_alert_rules(&combined)?;
+    ensure_contains(&combined, &["targetLabel: strimzi_io_cluster"])?;
 
     // Argo CD renders the chart at every sync, so a generated value would change each time.
     let again = helm.template(&["--values", ALL_OPTIONS_FILE, "--is-upgrade"])?;
