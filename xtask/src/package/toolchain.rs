@@ -84,6 +84,11 @@ pub(crate) fn check_for_macos(root: &Path) -> Result<(), String> {
 
     let mut check = vec!["cargo-zigbuild", "check", "--locked", "--keep-going"];
     check.extend(["--target", MACOS_TARGET]);
+
+    // The C code of mimalloc needs a header that only Apple's SDK has. This setting replaces its build script.
+    let skip_mimalloc = format!("target.{MACOS_TARGET}.mimalloc.rustc-link-lib=[]");
+    check.extend(["--config", &skip_mimalloc]);
+
     for name in MACOS_PACKAGES {
         check.extend(["--package", name]);
     }
