@@ -55,6 +55,8 @@ def check_release(binary: Path, work_dir: Path, ports: list[int]):
     with restored:
         check_restore(restored)
 
+    check_newer_directory_is_refused(source)
+
 
 def check_records(node: Node):
     """Checks what both the original cluster and a restored one have."""
@@ -109,6 +111,27 @@ def check_restore(node: Node):
 
     check_records(node)
     expect("the records after the restored offset", node.consume("archive", "--group", "readers"), ["latest"])
+
+
+def check_newer_directory_is_refused(node: Node):
+    with (node.data_dir / "meta.properties").open("a") as properties:
+        properties.write("thalweg.format.version=999\n")
+    files_before = read_files(node.data_dir)
+
+    try:
+        node.run_offline("server", "--config", node.config_file)
+    except Failure as error:
+        if "has format version 999" not in str(error):
+            raise
+    else:
+        raise Failure("the node accepted a directory of a later release")
+
+    if read_files(node.data_dir) != files_before:
+        raise Failure("the node changed a directory of a later release")
+
+
+def read_files(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
 def expect(description: str, actual, expected):

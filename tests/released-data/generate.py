@@ -86,7 +86,7 @@ def write_compacted_topic(node: Node):
     def has_removed_tombstone():
         # Each record rolls the segment, so that the cleaner has another one to compact.
         node.produce("prices", ["rye:5"], "--key-separator", ":")
-        return (node.work_dir / "main/prices-0/thalweg.tombstone-removal-offset").exists()
+        return (node.data_dir / "prices-0/thalweg.tombstone-removal-offset").exists()
 
     wait_until("the cleaner has removed the tombstone", has_removed_tombstone)
 
@@ -100,7 +100,7 @@ def write_tiered_topic(node: Node):
     # A backup closes and uploads the active segment.
     node.run("cluster", "backup", "--now")
 
-    first_segment = node.work_dir / "main/archive-0/00000000000000000000.log"
+    first_segment = node.data_dir / "archive-0/00000000000000000000.log"
     wait_until("the local copy of the uploaded segment is deleted", lambda: not first_segment.exists())
     node.consume("archive", "--group", "readers")
     node.produce("archive", ["latest"])
@@ -141,7 +141,7 @@ def write_sql(node: Node):
 
 def has_metadata_snapshot(node: Node) -> bool:
     """Does not count the snapshot at offset 0, which formatting writes."""
-    snapshots = node.work_dir.glob("main/__cluster_metadata-0/*.checkpoint")
+    snapshots = node.data_dir.glob("__cluster_metadata-0/*.checkpoint")
     return any(not snapshot.name.startswith("0" * 20) for snapshot in snapshots)
 
 
@@ -153,7 +153,7 @@ def crash_with_records_in_write_ahead_file(source: Node):
         source.produce("journal", [f"{key}:{value}" for key in range(20)], "--key-separator", ":")
     source.kill()
 
-    segments = source.work_dir.glob("source/journal-*/*.log")
+    segments = source.data_dir.glob("journal-*/*.log")
     if all(b"late" in segment.read_bytes() for segment in segments):
         raise Failure("the last records reached their segments before the crash; try again")
 

@@ -43,6 +43,7 @@ class Node:
         client_port, controller_port = ports
         self.binary = binary
         self.work_dir = work_dir
+        self.data_dir = work_dir / name
         self.address = f"127.0.0.1:{client_port}"
         self.config_file = f"{name}.properties"
         self.log_path = work_dir / f"{name}.log"
