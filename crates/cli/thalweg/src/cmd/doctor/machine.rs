@@ -271,7 +271,7 @@ mod tests {
             ),
             (
                 format!("{protocol}:SASL_PLAINTEXT\nsasl.enabled.mechanisms=OAUTHBEARER"),
-                "jwks",
+                "OAUTHBEARER would accept",
             ),
             (format!("{audit}/absent/audit.jsonl"), "not writable"),
             (
