@@ -118,7 +118,7 @@ exported! {
     "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent" Gauge &[], "The same as kafka_network_socketserver_networkprocessoravgidle_percent, because the event loop that reads a request also handles it.";
     "kafka_server_raftmetrics_current_state" Gauge &["current_state"], "1 for this node's role in the metadata quorum: leader, follower, observer, candidate, prospective, unattached or resigned.";
     "kafka_server_raftmetrics_current_leader" Gauge &[], "The node ID of the quorum's leader, or -1 if this node knows none.";
-    "kafka_server_raftmetrics_current_vote" Gauge &[], "The node ID that this node voted for in the current epoch, or -1 if it has not voted.";
+    "kafka_server_raftmetrics_current_vote" Gauge &[], "The node ID that this node voted for in the current epoch, or -1 if it has not voted. A restart can reset it to -1.";
     "kafka_server_raftmetrics_current_epoch" Gauge &[], "The highest quorum epoch that this node has seen.";
     "kafka_server_raftmetrics_high_watermark" Gauge &[], "The high watermark of the metadata log on this node.";
     "kafka_server_raftmetrics_log_end_offset" Gauge &[], "The log end offset of the metadata log on this node.";

@@ -272,6 +272,8 @@ enum InjectedBug {
 pub struct Quorum {
     settings: Settings,
     state: ElectionState,
+    /// This node's vote in the current epoch, for reporting only. `state` forgets it once the leader is known.
+    voted_for: Option<NodeId>,
     role: Role,
     voter_states: BTreeMap<NodeId, VoterState>,
     log: LogEpochs,
@@ -327,6 +329,7 @@ impl Quorum {
 
         let mut quorum = Self {
             voter_states: BTreeMap::new(),
+            voted_for: state.voted.map(|(candidate, _)| candidate),
             role: Role::Starting,
             durable_end_offset: Offset::NONE,
             high_watermark: log_start.end,
@@ -543,10 +546,11 @@ impl Quorum {
         }
     }
 
-    /// Returns the candidate that this node has voted for in the current epoch, which may be the node itself.
+    /// Returns the candidate that this node has voted for in the current epoch, which may be the node itself. A restart
+    /// forgets a vote in an epoch whose leader is known.
     #[must_use]
     pub fn voted_for(&self) -> Option<NodeId> {
-        self.state.voted.map(|(candidate, _)| candidate)
+        self.voted_for
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.

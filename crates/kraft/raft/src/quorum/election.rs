@@ -360,6 +360,12 @@ impl Quorum {
             self.state.epoch
         );
 
+        if let Some((candidate, _)) = voted {
+            self.voted_for = Some(candidate);
+        } else if epoch > self.state.epoch {
+            self.voted_for = None;
+        }
+
         let state = ElectionState {
             epoch,
             leader,

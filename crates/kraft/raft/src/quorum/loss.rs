@@ -34,6 +34,7 @@ impl Quorum {
             self.state.epoch = position.epoch;
             self.state.leader = None;
             self.state.voted = None;
+            self.voted_for = None;
         }
     }
 

@@ -52,6 +52,17 @@ fn elected_leader(voters: i32, dynamic: bool, log_end: i64) -> (Quorum, Vec<Raft
 }
 
 #[test]
+fn vote_is_reported_until_the_epoch_ends() {
+    let (mut quorum, mut out) = elected_leader(1, true, 0);
+    assert_eq!(quorum.role().name(), "leader");
+    assert_eq!(quorum.voted_for(), Some(NodeId(1)));
+
+    quorum.become_unattached(LeaderEpoch(2), &mut out);
+    assert_eq!(quorum.role().name(), "unattached");
+    assert_eq!(quorum.voted_for(), None);
+}
+
+#[test]
 fn sole_voter_persists_its_vote_before_leading() {
     let (quorum, out) = elected_leader(1, true, 0);
     let [
