@@ -13,12 +13,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The checks in `checks.sh`, and the guide's page.
-const CHECKS: [&str; 17] = [
+const CHECKS: [&str; 18] = [
     "no_variables",
     "bitnami_volume",
     "bitnami_security",
     "zookeeper_one_broker",
     "zookeeper_two_brokers",
+    "zookeeper_start_script",
     "zookeeper_data",
     "any_user",
     "tls_secrets",

@@ -46,6 +46,29 @@ check_zookeeper_two_brokers() {
     timeout 120 podman run --name kafka-1 "${options[@]}" --env KAFKA_CFG_BROKER_ID=1 $image
 }
 
+# A start script writes a JAAS file with two login modules, and adds a SCRAM user before the broker starts.
+check_zookeeper_start_script() {
+  local module=org.apache.kafka.common.security
+  local add_user='kafka-configs.sh --zookeeper zookeeper:2181 --alter --entity-type users --entity-name bob'
+  add_user+=' --add-config SCRAM-SHA-256=[password=one],SCRAM-SHA-512=[iterations=8192,password=two]'
+
+  podman run --detach --name kafka --env KAFKA_CFG_ZOOKEEPER_CONNECT=zookeeper:2181 \
+    --env KAFKA_CFG_LISTENERS=PLAINTEXT://localhost:9091,CLIENT://localhost:9092 \
+    --env KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT $image bash -ec "
+      echo 'KafkaServer {
+        $module.scram.ScramLoginModule required;
+        $module.plain.PlainLoginModule required user_alice=\"a;b\";
+      };' >/opt/bitnami/kafka/config/kafka_jaas.conf
+      $add_user
+      exec /entrypoint.sh /run.sh"
+  eventually has_output 'Kafka Server started' podman logs kafka
+
+  list_topics_as plain.PlainLoginModule alice 'a;b'
+  list_topics_as scram.ScramLoginModule bob two
+  has_output 'uthentication failed' list_topics_as scram.ScramLoginModule user bitnami
+  has_output 'replace --zookeeper' podman exec kafka bash -c "$add_user"
+}
+
 # The volume of a broker that ran in ZooKeeper mode must stay as it is.
 check_zookeeper_data() {
   mkdir -p volume/data/orders-0
