@@ -158,6 +158,11 @@ async function permissions() {
   ];
   for (const response of responses) ensure(response.status() === 403, `${response.url()} returned ${response.status()} to a user without permissions`);
   ensure((await context.request.post(`${secured}/api/groups/shipping/offsets`, { ...admin, data })).ok(), "the administrator cannot reset offsets");
+
+  const acl = { type: "GROUP", name: "shipping", pattern: "LITERAL", principal: "User:alice", host: "*" };
+  const add = [{ ...acl, operation: "READ", permission: "ALLOW" }];
+  await context.request.post(`${secured}/api/access/acls`, { ...admin, data: { add } });
+
   await page.goto(secured);
   await page.getByLabel("Username").fill("alice");
   await page.getByLabel("Password").fill("ali");
@@ -167,13 +172,13 @@ async function permissions() {
   const misleading = page.getByText(/No problems found|Not enough history|Fullest disk/);
   ensure(!(await misleading.count()), "the overview shows what it was not allowed to check");
   await check("the overview without permissions");
+  await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name: "Cluster" }).click();
+  await waitForText("Health checks, disks and controllers require the Describe permission");
 
-  const acl = { type: "GROUP", name: "shipping", pattern: "LITERAL", principal: "User:alice", host: "*" };
-  const add = [{ ...acl, operation: "READ", permission: "ALLOW" }];
-  await context.request.post(`${secured}/api/access/acls`, { ...admin, data: { add } });
   await page.goto(`${secured}/groups/shipping`);
   await ensureOffers("Reset offsets", /Delete/);
 
+  // A session takes precedence over the Authorization header.
   await context.clearCookies();
   const deletion = await context.request.delete(`${secured}/api/groups/shipping`, admin);
   ensure(deletion.ok(), "the administrator cannot delete the group");

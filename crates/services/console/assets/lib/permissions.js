@@ -68,3 +68,11 @@ export function isReadDenied(page, topic) {
 
   return permissions.operations.includes("DESCRIBE") && !permissions.operations.includes("READ");
 }
+
+/** Returns whether the user is known not to be allowed to describe the cluster. */
+export function isClusterDescribeDenied(page) {
+  const permissions = permissionsAt(page, CLUSTER_URL);
+  if (permissions === LOADING || permissions === UNKNOWN) return false;
+
+  return !permissions.operations.includes("DESCRIBE");
+}

@@ -4,7 +4,7 @@ import { get, path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { UNKNOWN, count, duration, plural, size } from "../lib/format.js";
-import { mayChangeBrokerConfigs, mayChangeCluster } from "../lib/permissions.js";
+import { isClusterDescribeDenied, mayChangeBrokerConfigs, mayChangeCluster } from "../lib/permissions.js";
 import { badge, bar, button, callout, card, grid, loading, pageHeader, select, simpleTable, stats, tabs } from "../lib/ui.js";
 import { configTable, description, unavailable } from "./configs.js";
 import { openPlanDialog, reassignmentsTab } from "./reassignments.js";
@@ -57,18 +57,30 @@ function openElectionDialog(page, electable) {
 function brokersTab(page, state) {
   return () => {
     const { problems, quorum, features, brokers } = state.cluster;
+    const featuresCard = card({ title: "Feature levels", flush: !features.error_message },
+      unavailable(features) ?? featureTable(features));
+
+    if (problems.error_message && isClusterDescribeDenied(page)) {
+      return [
+        callout("info", "Health checks, disks and controllers require the Describe permission on the cluster. ",
+          "Replicas and leaders are counted only for your topics."),
+        card({ title: "Brokers", flush: true }, brokerTable(page, brokers, { showsDisks: false })),
+        featuresCard,
+      ];
+    }
+
     return [
       keyFigures(state.cluster),
       problems.error_message && callout("info", `The health check did not run: ${problems.error_message}.`),
       problems.count > 0 && problemsCard(problems),
-      card({ title: "Brokers", flush: true }, brokerTable(page, brokers)),
+      card({ title: "Brokers", flush: true }, brokerTable(page, brokers, { showsDisks: true })),
       grid(
         card({
           title: "Controllers",
           subtitle: quorum.voters && `Leader epoch ${quorum.epoch}, high watermark ${count(quorum.committed)}`,
           flush: Boolean(quorum.voters),
         }, unavailable(quorum) ?? quorumTable(quorum)),
-        card({ title: "Feature levels", flush: !features.error_message }, unavailable(features) ?? featureTable(features))),
+        featuresCard),
     ];
   };
 }
@@ -102,7 +114,7 @@ function disk(dir) {
     h("p", null, dir.error ? badge(`offline: ${dir.error}`, "bad") : usage()), h("p.muted", { title: dir.path }, dir.path));
 }
 
-function brokerTable(page, brokers) {
+function brokerTable(page, brokers, { showsDisks }) {
   const actions = ({ id }) => [
     brokers.length > 1 && mayChangeCluster(page, "ALTER")
       && button("Drain", { icon: "LogOut", small: true, "aria-label": `Drain broker ${id}`, onclick: () => openPlanDialog(page, id) }),
@@ -121,9 +133,9 @@ function brokerTable(page, brokers) {
       { name: "Version", kind: "wide", render: (broker) => broker.version ?? h("span", { title: "The broker does not report its version" }, UNKNOWN) },
       { name: "Replicas", kind: "number", render: (broker) => count(broker.replicas) },
       { name: "Leaders", kind: "number wide", render: (broker) => count(broker.leaders) },
-      { name: "Disks", kind: "wide", render: disks },
+      showsDisks && { name: "Disks", kind: "wide", render: disks },
       { name: "Actions", kind: "row-actions", render: actions },
-    ],
+    ].filter(Boolean),
   });
 }
 

@@ -185,7 +185,7 @@ function resultTable(page, results, selection, show) {
   const timeWidth = (hasDates ? 15 : 9.5) + (selection && results.some((record) => record.is_dead_letter) ? 1.5 : 0);
   // Short keys leave more room for the values.
   const longestKey = Math.max(...results.map((record) => record.key?.text?.length ?? 0));
-  const keyWidth = Math.min(page.query.get("open") ? 9 : 14, 2 + Math.max(8, longestKey) / 2);
+  const keyWidth = Math.min(page.query.get("open") ? 11 : 16, textWidth(Math.max(8, longestKey)));
   const fieldWidths = fields.map((name, index) => fieldWidth(name, results.map((record) => record.columns[index])));
 
   const heading = (title, kind, rem) =>
@@ -198,7 +198,7 @@ function resultTable(page, results, selection, show) {
       heading("Key", "key", keyWidth),
       fields.map((name, index) => heading(clippedName(columnHeading(name), name), "", fieldWidths[index])),
       heading("Value", "", null),
-      heading("Size", "number wide", 6))),
+      heading("Size", "number wide", 6.5))),
     h("tbody", null, results.map(row)));
   if (!fields.length) return table;
 
@@ -211,8 +211,11 @@ function resultTable(page, results, selection, show) {
 /** Returns the width in rem of the column for the field `name`, whose cells have `texts`. */
 function fieldWidth(name, texts) {
   const longest = Math.max(columnHeading(name).length, ...texts.map((text) => text?.length ?? 0));
-  return Math.min(FIELD_REM_MAX, CELL_PADDING_REM + longest * CHARACTER_REM);
+  return Math.min(FIELD_REM_MAX, textWidth(longest));
 }
+
+/** Returns the width in rem of a cell that shows this many `characters` of data. */
+const textWidth = (characters) => CELL_PADDING_REM + characters * CHARACTER_REM;
 
 function deadLetterActions(page, name, results, selection) {
   const ids = results.filter((record) => record.is_dead_letter).map(idOf);
@@ -271,7 +274,7 @@ export function records(page, name, state) {
   if (page.query.get("open")) panel.open(...page.query.get("open").split(":"));
   return () => {
     const { results, controller, errorMessage } = search;
-    if (errorMessage && isReadDenied(page, name)) {
+    if (isReadDenied(page, name)) {
       const title = "You are not allowed to read this topic";
       const text = "Ask an administrator for READ on the topic.";
       return card({}, emptyState({ icon: "Lock", title, text, action: produceButton() }));

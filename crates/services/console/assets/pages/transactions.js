@@ -93,7 +93,8 @@ function summary({ data, scan }) {
   return stats([
     { label: "Open transactions", value: count(open.length) },
     { label: "Oldest", value: millis(oldest?.age_ms), hint: oldest?.id, tone: oldest?.age_ms >= OLD_MS && "warn" },
-    { label: "Hanging", value: count(hangingCount), tone: hangingCount > 0 && "bad" },
+    { label: "Hanging", value: count(hangingCount), tone: hangingCount > 0 && "bad",
+      hint: scan?.skipped > 0 && `${plural(scan.skipped, "partition")} not checked` },
     { label: "Transactional IDs", value: count(data.total) },
   ]);
 }
