@@ -276,10 +276,7 @@ impl PartitionRegistry {
 
         // A log whose records may be intact stays eligible to lead after a restart. After a crash it gives that up if
         // another replica leads, because it cannot be rebuilt while it is eligible.
-        let may_be_intact = matches!(
-            log.error,
-            LogError::Disk(_) | LogError::LegacyFormat { .. } | LogError::NewerFormat { .. }
-        );
+        let may_be_intact = matches!(log.error, LogError::Disk(_) | LogError::LegacyFormat { .. });
         let has_other_leader =
             self.is_metadata_current() && ![NodeId::NONE, self.node].contains(&registration.leader);
         let gives_up_eligibility = !may_be_intact || (has_crashed && has_other_leader);

@@ -11,9 +11,8 @@ use partition_log::Disk;
 use raft::EpochEnd;
 use types::{LeaderEpoch, Offset};
 
-pub(crate) const FILE_NAME: &str = partition_log::METADATA_POSITION_FILE;
+pub(crate) const FILE_NAME: &str = "thalweg.metadata-position";
 
-/// Opening a log directory fails if its file has a higher version.
 const VERSION: &str = "0";
 
 /// Returns the highest position in the node's log directories, or [`EpochEnd::EMPTY`] if they have none.

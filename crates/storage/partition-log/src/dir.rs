@@ -4,7 +4,6 @@ use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
 use crate::checkpoint_delta::apply_delta;
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
-use crate::format_version::check_log_dir_files;
 use crate::partition_dir::PartitionDirPath;
 use crate::write_ahead::{WalReplayStats, replay, skip_replay};
 use std::path::{Path, PathBuf};
@@ -391,8 +390,6 @@ impl LogDir {
         let Some(lock) = lock else {
             return Err(LogError::InUse(path.to_owned()));
         };
-
-        check_log_dir_files(disk.as_ref(), path)?;
 
         disk.track_write_errors(path)
             .map_err(DiskError::context("open", path))?;

@@ -104,10 +104,10 @@ pub enum LogError {
         /// The message format: 0 or 1.
         version: u8,
     },
-    /// A later release has written the file or the log directory in a format that this one cannot read.
+    /// A later release has written the log directory in a format that this one cannot read.
     #[error(
         "{path} has format version {version}, but this release of Thalweg reads only versions up to {supported}. The \
-         file is unchanged. Use the release that wrote it, or a later one",
+         directory is unchanged. Use the release that wrote it, or a later one",
         path = path.display()
     )]
     NewerFormat {

@@ -23,14 +23,13 @@ mod disk;
 mod epochs;
 mod error;
 mod file_names;
-mod format_version;
 mod index;
+mod legacy_format;
 mod log;
 mod log_config;
 mod mem_disk;
 mod open_files;
 mod partition_dir;
-mod partition_formats;
 mod pending_sync;
 mod producers;
 mod removal;
@@ -61,8 +60,9 @@ pub use disk::{
 };
 pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};
-pub use file_names::{METADATA_POSITION_FILE, SEGMENT_LIST_FILE, parse_file_name};
+pub use file_names::parse_file_name;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
+pub use legacy_format::check_message_format;
 pub use log::{
     AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats,
     SegmentFiles, SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker,
@@ -70,13 +70,13 @@ pub use log::{
 };
 pub use log::{
     CommitProgress, Corruption, DamagedSuffix, InterruptedTxn, PatchOutcome, PendingReopen,
-    RetentionRole, SegmentScan, SegmentStart, Unlisting, forget_segment_size, listed_segments,
+    RetentionRole, SEGMENT_LIST_FILE, SegmentScan, SegmentStart, Unlisting, forget_segment_size,
+    listed_segments,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;
 pub use partition_dir::PartitionDirPath;
-pub use partition_formats::check_partition_formats;
 pub use pending_sync::{FlushScope, PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use producers::{
     ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard,

@@ -51,6 +51,7 @@ use std::sync::{Arc, Weak};
 use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp, Uuid};
 
 pub use compaction::CleanableStats;
+pub use files::SEGMENT_LIST_FILE;
 pub use future_replica::{has_move_marker, remove_move_marker};
 pub use list_change::Unlisting;
 pub use read::{SegmentSlice, TimestampLookupResult};

@@ -54,9 +54,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::{MonotonicTime, Offset, SeededRng};
 
-pub use crate::file_names::WRITE_AHEAD_FILE;
 pub(crate) use replay::skip_replay;
 pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
+
+/// Name of the write-ahead file in a log directory. Kafka ignores it, because it reads only directories and its own
+/// files.
+pub const WRITE_AHEAD_FILE: &str = "thalweg.wal";
 
 /// Size in bytes of each of the write-ahead file's two regions, which are written alternately. After a crash, at most
 /// both regions must be replayed.

@@ -264,7 +264,7 @@ fn check_log_dirs(
     let cluster_id = check_identities(config, &identities)?;
 
     check_no_duplicate_partitions(opened.iter().flatten())?;
-    check_partition_formats(environment, opened.iter().flatten())?;
+    check_message_formats(environment, opened.iter().flatten())?;
     Ok(cluster_id)
 }
 
@@ -402,9 +402,9 @@ fn check_distinct_topic_ids(tp: &TopicPartition, dirs: &[&LogDir]) -> Result<(),
     Ok(())
 }
 
-/// Fails if a partition has records in message format v0 or v1, or a file in the format of a later release. No log has
-/// been opened yet, so the program that wrote the files can start again on them.
-fn check_partition_formats<'d>(
+/// Fails if a partition has records in message format v0 or v1. No log has been opened yet, so Apache Kafka can start
+/// again on the same files.
+fn check_message_formats<'d>(
     environment: &NodeEnvironment,
     dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>,
 ) -> Result<(), LogError> {
@@ -419,10 +419,8 @@ fn check_partition_formats<'d>(
     let check_chunk = |index: usize| {
         for path in chunks[index] {
             // A disk error is reported when the log is opened.
-            let checked = partition_log::check_partition_formats(environment.disk.as_ref(), path);
-            if let Err(error @ (LogError::LegacyFormat { .. } | LogError::NewerFormat { .. })) =
-                checked
-            {
+            let checked = partition_log::check_message_format(environment.disk.as_ref(), path);
+            if let Err(error @ LogError::LegacyFormat { .. }) = checked {
                 first_error.get_or_init(|| error);
                 return;
             }

@@ -210,3 +210,28 @@ fn directory_with_only_lost_and_found_counts_as_empty() {
     disk.create_dir(Path::new("/home/letters")).unwrap();
     assert!(!is_empty_dir(&disk, Path::new("/home")).unwrap());
 }
+
+#[test]
+fn directory_of_a_later_release_prevents_startup() {
+    let disk = FaultyMemDisk::new(1);
+    let dir = Path::new("/d");
+    disk.create_dir(dir).unwrap();
+
+    let open_with_version = |version: u32| {
+        let text =
+            format!("version=1\ncluster.id=c\nnode.id=1\nthalweg.format.version={version}\n");
+        disk.replace_atomically(&dir.join("meta.properties"), text.as_bytes())
+            .unwrap();
+        LogDir::open(Arc::new(disk.clone()), dir).map(drop)
+    };
+
+    let error = open_with_version(2).unwrap_err();
+    assert!(matches!(
+        error,
+        crate::LogError::NewerFormat { version: 2, .. }
+    ));
+    assert!(error.into_dir_failure().is_err());
+    assert_eq!(disk.list_names(dir).unwrap().len(), 1);
+
+    open_with_version(1).unwrap();
+}

@@ -3,16 +3,17 @@
 use super::swap;
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
-use crate::file_names::{
-    REMOVAL_OFFSET_FILE, SEGMENT_LIST_FILE, parse_file_name, segment_file_path,
-};
-use crate::format_version::check_partition_files;
+use crate::file_names::{parse_file_name, segment_file_path};
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
 use std::collections::BTreeMap;
 use std::path::Path;
 use types::Offset;
 
+/// The name of the segment list in a partition directory. The file exists only if the log has had a closed segment.
+pub const SEGMENT_LIST_FILE: &str = ".thalweg-segment-list.deleted";
+/// The name of the file with the tombstone removal offset. It exists only if that offset has been above zero.
+pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
 /// File suffixes that are found at startup only if an operation was interrupted. Files ending in `.swap` are handled by
 /// the `swap` module.
 const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
@@ -155,7 +156,6 @@ pub(super) fn clean_up_and_list_files(
             .map_err(DiskError::context("list", dir))
     };
     let mut names = list_names()?;
-    check_partition_files(disk, dir, &names)?;
 
     let has_recovered_swap = swap::recover_swap(disk, dir, &names)?;
     if has_recovered_swap {

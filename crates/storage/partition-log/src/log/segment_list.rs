@@ -13,12 +13,12 @@
 //! The format is text: the line `version 2`, and one line for each segment. It has the base offset, the size in bytes
 //! (0 if unknown) and the CRC-32C of both. Version 1 had no sizes. A reader stops at the first invalid line.
 
-use super::files::SegmentFileListing;
+use super::files::{SEGMENT_LIST_FILE, SegmentFileListing};
 use super::list_change::ListChange;
 use super::{Log, LogOptions};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
-use crate::file_names::{SEGMENT_LIST_FILE, segment_file_path};
+use crate::file_names::segment_file_path;
 use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
 use std::ops::Range;

@@ -8,11 +8,10 @@
 //! Kafka has no equivalent, so the offset is stored in a file of its own, which Kafka ignores.
 
 use super::Log;
-use super::files::SegmentFileListing;
+use super::files::{REMOVAL_OFFSET_FILE, SegmentFileListing};
 use crate::checkpoint::{CheckpointBuilder, read_checkpoint_lines};
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
-use crate::file_names::REMOVAL_OFFSET_FILE;
 use std::path::Path;
 use types::Offset;
 

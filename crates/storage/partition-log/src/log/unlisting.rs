@@ -10,9 +10,9 @@
 //! none, the list lacks them until it is next written.
 
 use super::Log;
+use super::files::SEGMENT_LIST_FILE;
 use super::list_change::{ListChange, Unlisting};
 use crate::error::DiskError;
-use crate::file_names::SEGMENT_LIST_FILE;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 

@@ -1,27 +1,23 @@
-//! Detects logs whose format is too old or too new, so that a node refuses them before it changes any file.
+//! Detects logs with message format v0 or v1, so that a node refuses them before it changes any file.
 
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::file_names::parse_file_name;
-use crate::format_version::check_partition_files;
 use record::{BATCH_OVERHEAD, LegacyMessage};
 use std::path::Path;
 
-/// Checks that a partition directory has no file in the format of a later release, and that its oldest data is not in
-/// message format v0 or v1. Changes nothing.
+/// Checks that the oldest data in a partition directory is not in message format v0 or v1. Changes nothing.
 ///
 /// Reads only the start of the log. Newer data can have an older format only if the topic's format was downgraded.
 ///
 /// # Errors
 ///
-/// Returns [`LogError::NewerFormat`], [`LogError::LegacyFormat`] or a disk error. Corrupt data is not an error here.
-pub fn check_partition_formats(disk: &dyn Disk, partition_dir: &Path) -> Result<(), LogError> {
+/// Returns [`LogError::LegacyFormat`] or a disk error. Corrupt data is not an error here.
+pub fn check_message_format(disk: &dyn Disk, partition_dir: &Path) -> Result<(), LogError> {
     let names = disk
         .list_names(partition_dir)
         .map_err(DiskError::context("list", partition_dir))?;
-    check_partition_files(disk, partition_dir, &names)?;
-
     let segments = names
         .iter()
         .filter(|(name, _)| matches!(parse_file_name(name), Some((_, "log"))));
