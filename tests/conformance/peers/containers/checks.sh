@@ -166,6 +166,8 @@ check_bitnami_security() {
   has_output events list_topics_as scram.ScramLoginModule bob two
   has_output 'uthentication failed' list_topics_as plain.PlainLoginModule user bitnami
   has_output 'uthentication failed' list_topics_as plain.PlainLoginModule controller_user four
+
+  podman run --rm --user 0 $image bash -c "$(<"$here/derived-configs.sh")" derived-configs.sh ''
 }
 
 check_tls_secrets() {

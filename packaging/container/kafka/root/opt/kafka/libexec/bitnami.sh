@@ -1,7 +1,6 @@
 # The defaults of Bitnami's image, and its variables for users and certificates.
 
 bitnami_config_dir=$root/opt/bitnami/kafka/config
-bitnami_default_password=bitnami
 
 # The names of the client users in their order, and the password of each.
 client_users=()
@@ -41,10 +40,20 @@ certificate_file() {
   first_file "$root"{,/opt}/bitnami/kafka/config/certs/"$1"
 }
 
-add_bitnami_keystore() {
-  local type=$1
+# Returns whether the configs give each TLS listener a keystore.
+has_keystores() {
   [[ -z $(config ssl.keystore.location)$(config ssl.keystore.key) ]] || return 0
 
+  local listener
+  for listener in $(listeners_with SSL); do
+    local prefix=listener.name.${listener,,}.ssl.keystore
+    [[ -n $(config "$prefix.location")$(config "$prefix.key") ]] || return 1
+  done
+}
+
+# Uses the keystore of the type $1 in Bitnami's certs directory.
+add_bitnami_keystore() {
+  local type=$1
   local keystore
   keystore=$(certificate_file "kafka.keystore.${type,,}")
   require_readable "${keystore:-$bitnami_config_dir/certs/kafka.keystore.${type,,}}" "the keystore"
@@ -67,7 +76,12 @@ add_bitnami_tls() {
   type=${type^^}
   [[ $type == JKS || $type == PEM ]] || fail "KAFKA_TLS_TYPE is $type: set it to JKS or PEM"
 
-  add_bitnami_keystore "$type"
+  # Client certificates are required by default only with Bitnami's layout.
+  local client_auth=${KAFKA_TLS_CLIENT_AUTH:-}
+  if ! has_keystores; then
+    add_bitnami_keystore "$type"
+    client_auth=${client_auth:-required}
+  fi
 
   local truststore=${KAFKA_TLS_TRUSTSTORE_FILE:-$(certificate_file "kafka.truststore.${type,,}")}
   if [[ -n $truststore && -z $(config ssl.truststore.location)$(config ssl.truststore.certificates) ]]; then
@@ -82,7 +96,7 @@ add_bitnami_tls() {
     set_default ssl.truststore.password "$password"
   fi
 
-  set_default ssl.client.auth "${KAFKA_TLS_CLIENT_AUTH:-required}"
+  [[ -z $client_auth ]] || set_default ssl.client.auth "$client_auth"
   local listener
   for listener in $(listeners_with SSL); do
     local variable=KAFKA_TLS_${listener^^}_CLIENT_AUTH
@@ -92,9 +106,11 @@ add_bitnami_tls() {
 }
 
 read_client_users() {
+  [[ -n ${KAFKA_CLIENT_PASSWORDS:-} ]] || return 0
+
   local passwords
   IFS=',; ' read -ra client_users <<<"${KAFKA_CLIENT_USERS:-user}"
-  IFS=',; ' read -ra passwords <<<"${KAFKA_CLIENT_PASSWORDS:-$(default_password KAFKA_CLIENT_PASSWORDS)}"
+  IFS=',; ' read -ra passwords <<<"$KAFKA_CLIENT_PASSWORDS"
   if ((${#client_users[@]} != ${#passwords[@]})); then
     fail "KAFKA_CLIENT_PASSWORDS must have one password for each user in KAFKA_CLIENT_USERS"
   fi
@@ -106,10 +122,11 @@ read_client_users() {
   done
 }
 
-# Prints the password that applies because the variable $1 is not set.
-default_password() {
-  warn "$1 is not set: using the default password of Bitnami's image, which is public"
-  echo "$bitnami_default_password"
+# Prints the password of the node's user $1: the variable $2, or else the password of the client with that name.
+node_password() {
+  local password=${!2:-${client_passwords[$1]:-}}
+  [[ -n $password ]] || fail "the node logs in as $1, who has no password in KAFKA_CLIENT_PASSWORDS: set $2"
+  printf %s "$password"
 }
 
 # Prints the JAAS option $1 with the value $2.
@@ -152,12 +169,44 @@ add_node_login() {
   fi
 }
 
+# Returns whether the node needs a password to log in to the listener $1. $2 is the config with its mechanism.
+needs_node_login() {
+  local mechanism
+  mechanism=$(config "$2")
+  [[ $mechanism == PLAIN || $mechanism == SCRAM-* ]] && [[ -z $(config "$(jaas_config_name "$1" "$mechanism")") ]]
+}
+
 add_controller_login() {
   set_default sasl.mechanism.controller.protocol PLAIN
   set_default "listener.name.${1,,}.sasl.enabled.mechanisms" "$(config sasl.mechanism.controller.protocol)"
+  needs_node_login "$1" sasl.mechanism.controller.protocol || return 0
 
-  local password=${KAFKA_CONTROLLER_PASSWORD:-$(default_password KAFKA_CONTROLLER_PASSWORD)}
-  add_node_login "$1" "${KAFKA_CONTROLLER_USER:-controller_user}" "$password" sasl.mechanism.controller.protocol ''
+  local user=${KAFKA_CONTROLLER_USER:-controller_user}
+  local password
+  password=$(node_password "$user" KAFKA_CONTROLLER_PASSWORD)
+  add_node_login "$1" "$user" "$password" sasl.mechanism.controller.protocol ''
+}
+
+has_broker_login_variables() {
+  [[ -n ${KAFKA_CLIENT_PASSWORDS:-}${KAFKA_INTER_BROKER_USER:-}${KAFKA_INTER_BROKER_PASSWORD:-} ]]
+}
+
+# Adds the node's login to the inter-broker listener $1. $2 has the JAAS options of the listener's other PLAIN users.
+add_broker_login() {
+  # A node that runs alone needs no login, and any other reports that it has none.
+  has_broker_login_variables || return 0
+
+  set_default sasl.mechanism.inter.broker.protocol "$(listener_mechanisms "$1" | head -n 1)"
+  needs_node_login "$1" sasl.mechanism.inter.broker.protocol || return 0
+
+  local user=${KAFKA_INTER_BROKER_USER:-user}
+  local password
+  password=$(node_password "$user" KAFKA_INTER_BROKER_PASSWORD)
+  if [[ ${client_passwords[$user]:-$password} != "$password" ]]; then
+    fail "KAFKA_INTER_BROKER_PASSWORD and KAFKA_CLIENT_PASSWORDS give $user different passwords: rename one user"
+  fi
+
+  add_node_login "$1" "$user" "$password" sasl.mechanism.inter.broker.protocol "$2"
 }
 
 # Defines the PLAIN users of the client listener $1, and the node's login if brokers connect to that listener.
@@ -168,27 +217,50 @@ add_listener_users() {
     users+=$(jaas_option "user_$user" "${client_passwords[$user]}")
   done
 
-  if [[ $1 != "$(inter_broker_listener)" ]]; then
-    set_default "$(jaas_config_name "$1" PLAIN)" "$(login_module PLAIN "$users")"
+  [[ $1 != "$(inter_broker_listener)" ]] || add_broker_login "$1" "$users"
+  [[ -z $users ]] || set_default "$(jaas_config_name "$1" PLAIN)" "$(login_module PLAIN "$users")"
+}
+
+# Prints the JAAS file, and the JAAS configs in the variables and in the mounted file.
+own_jaas_text() {
+  local name
+  for name in "${!KAFKA_@}"; do
+    [[ $name != *_SASL_JAAS_CONFIG ]] || echo "${!name}"
+  done
+  for name in "${!mounted_configs[@]}"; do
+    [[ $name != *sasl.jaas.config ]] || echo "${mounted_configs[$name]}"
+  done
+
+  local path
+  path=$(jaas_file)
+  [[ ! -r $path ]] || sed '\|^[[:space:]]*//|d' "$path"
+}
+
+# Enables Bitnami's mechanisms. Kerberos keeps Kafka's default, and the node refuses PLAIN without users.
+add_bitnami_mechanisms() {
+  if [[ -n ${KAFKA_CLIENT_PASSWORDS:-} ]]; then
+    set_default sasl.enabled.mechanisms PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
     return
   fi
 
-  user=${KAFKA_INTER_BROKER_USER:-user}
-  local password=${KAFKA_INTER_BROKER_PASSWORD:-${client_passwords[$user]:-}}
-  # Bitnami's public default would admit anyone to a listener whose clients have passwords of their own.
-  password=${password:-${client_passwords[${client_users[0]}]}}
-  if [[ ${client_passwords[$user]:-$password} != "$password" ]]; then
-    fail "KAFKA_INTER_BROKER_PASSWORD and KAFKA_CLIENT_PASSWORDS give $user different passwords: rename one user"
-  fi
-
-  set_default sasl.mechanism.inter.broker.protocol "$(listener_mechanisms "$1" | head -n 1)"
-  add_node_login "$1" "$user" "$password" sasl.mechanism.inter.broker.protocol "$users"
+  case $(own_jaas_text) in
+    *Krb5LoginModule*) ;;
+    *PlainLoginModule*) set_default sasl.enabled.mechanisms PLAIN,SCRAM-SHA-256,SCRAM-SHA-512 ;;
+    *) set_default sasl.enabled.mechanisms SCRAM-SHA-256,SCRAM-SHA-512 ;;
+  esac
 }
 
-has_jaas_configs() {
-  [[ " ${!KAFKA_*}" == *_SASL_JAAS_CONFIG* || -n $(mounted_config '[^#!=]*sasl.jaas.config') ]]
+# Warns if nothing gives the client listener $1 a user. This is no error, because SCRAM users may be in the storage
+# already, or may be added through another listener.
+warn_without_users() {
+  [[ -z ${KAFKA_CLIENT_PASSWORDS:-}$(first_users) ]] || return 0
+  [[ $(listener_mechanisms "$1") != *@(OAUTHBEARER|GSSAPI)* && $(own_jaas_text) != *user_* ]] || return 0
+
+  warn "the listener $1 has no users, unless the storage has SCRAM users: set KAFKA_CLIENT_USERS and" \
+    "KAFKA_CLIENT_PASSWORDS. There is no default password"
 }
 
+# Adds the users and the node's logins that Bitnami's variables define. No user gets a default password.
 add_bitnami_sasl() {
   # A broker without the controller role logs in to a controller listener that it does not have itself.
   local controller
@@ -198,17 +270,22 @@ add_bitnami_sasl() {
 
   # A controller without SASL listeners still stores the SCRAM users.
   [[ -n $(listeners_with SASL)$sasl_controller${KAFKA_CLIENT_USERS:-} ]] || return 0
-  set_default sasl.enabled.mechanisms PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
-
-  # Never add the default user to users that are defined in another way.
-  if [[ -z ${KAFKA_CLIENT_USERS:-}${KAFKA_CLIENT_PASSWORDS:-} ]] && { [[ -n $(jaas_file) ]] || has_jaas_configs; }; then
-    return
-  fi
+  add_bitnami_mechanisms
   read_client_users
-  [[ -z $(jaas_file) ]] || return 0
+  if [[ -n ${KAFKA_CLIENT_USERS:-} && -z ${KAFKA_CLIENT_PASSWORDS:-} ]]; then
+    warn "ignoring KAFKA_CLIENT_USERS, because KAFKA_CLIENT_PASSWORDS is not set"
+  fi
+
+  local listener
+  for listener in $(listeners_with SASL); do
+    is_controller_listener "$listener" || warn_without_users "$listener"
+  done
+
+  # A listener's JAAS config would hide the users of one for all listeners.
+  [[ -z $(jaas_file)$(config sasl.jaas.config) ]] || return 0
+  [[ -n ${KAFKA_CLIENT_PASSWORDS:-} || -z $(own_jaas_text) ]] || return 0
 
   [[ -z $sasl_controller ]] || add_controller_login "$sasl_controller"
-  local listener
   for listener in $(listeners_with SASL); do
     is_controller_listener "$listener" || add_listener_users "$listener"
   done
@@ -222,6 +299,13 @@ scram_credentials() {
       echo "$mechanism=[name=$user,password=${scram_passwords[$user]}]"
     done
   done
+}
+
+# Prints the SCRAM credentials from all sources, one per line.
+first_users() {
+  [[ -z ${KAFKA_INITIAL_SCRAM_CREDENTIALS:-} ]] || sed '/^$/d' <<<"$KAFKA_INITIAL_SCRAM_CREDENTIALS"
+  [[ ! -e $root/etc/kafka/first-users ]] || cat "$root/etc/kafka/first-users"
+  scram_credentials
 }
 
 # Prints the settings with which the first client user connects to the listener that KAFKA_CLIENT_LISTENER_NAME names.
@@ -258,12 +342,19 @@ write_client_configs() {
   done
 }
 
-add_bitnami_security() {
-  read_file_variables
-  if has_listener INTERNAL && [[ -z $(config security.inter.broker.protocol) ]]; then
+# Lets brokers connect to the listener INTERNAL, unless they have no login for it.
+add_internal_listener() {
+  has_listener INTERNAL || return 0
+  [[ -z $(config security.inter.broker.protocol) ]] || return 0
+
+  if [[ $(listener_protocol INTERNAL) != SASL_* || -n $(own_jaas_text) ]] || has_broker_login_variables; then
     set_default inter.broker.listener.name INTERNAL
   fi
+}
 
+add_bitnami_security() {
+  read_file_variables
+  add_internal_listener
   add_bitnami_tls
   add_bitnami_sasl
   write_client_configs
