@@ -90,7 +90,9 @@ async fn version_1_certificate_does_not_escape_name_constraints() {
 async fn version_1_certificate_is_useless_without_its_key() {
     let keystore = std::fs::read_to_string(test_data().join("node.pem")).unwrap();
     let (_, certificate) = keystore.split_once("-----END PRIVATE KEY-----\n").unwrap();
-    let other_key = KeyPair::generate().unwrap().serialize_pem();
+    let other_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .unwrap()
+        .serialize_pem();
 
     let dir = TempDir::new("tls-other-key");
     std::fs::write(dir.join("node.pem"), format!("{other_key}{certificate}")).unwrap();
