@@ -118,7 +118,15 @@ async fn check_password(
     user: &User,
     mechanisms: &[ScramHash],
 ) -> Result<PasswordCheck, Failure> {
-    let address = admin.client().metadata().source_address.clone();
+    // Connect by an advertised name, because the broker's certificate need not include its IP address.
+    let metadata = admin.client().metadata();
+    let Some(broker) = metadata.brokers.values().next() else {
+        return Err(Failure::msg(
+            "cannot verify passwords: no broker is running",
+        ));
+    };
+    let address = broker.address();
+
     let credentials = Credentials::Password {
         user: user.name.clone(),
         password: user.password.clone(),
