@@ -164,6 +164,8 @@ fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
         ErrorCode::ConcurrentTransactions if version < TRANSACTION_V2_MIN_VERSION => {
             ErrorCode::NotEnoughReplicas
         }
+        // The coordinator does not know another partition of the request yet, because its metadata is behind ours.
+        ErrorCode::OperationNotAttempted => ErrorCode::NotEnoughReplicas,
         code if is_transient_error(code) => ErrorCode::NotEnoughReplicas,
         code => code,
     };
@@ -172,4 +174,17 @@ fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
         client_code,
         format!("the transaction coordinator rejected the partition: {code}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TRANSACTION_V2_MIN_VERSION, error_for_version};
+    use types::ErrorCode;
+
+    #[test]
+    fn partition_is_retried_if_the_coordinator_does_not_know_another_one_yet() {
+        let error = error_for_version(ErrorCode::OperationNotAttempted, TRANSACTION_V2_MIN_VERSION);
+
+        assert_eq!(error.code, ErrorCode::NotEnoughReplicas);
+    }
 }
