@@ -382,13 +382,18 @@ async fn transaction_that_the_user_may_not_describe_is_not_reported_as_hanging()
     let cluster = Cluster::start_with("hidden-transaction", 1, 1, &configs);
     cluster.wait_ready().await;
     let client = connect_client(&cluster).await;
-    create_topic(&client, "t", 1).await;
+    let admin = Admin::new(client.clone());
+
+    let topic = client::NewTopic {
+        name: "t".to_owned(),
+        ..client::NewTopic::default()
+    };
+    admin.create_topic(&topic, false).await.unwrap();
 
     let producer = transactional_producer(&client).await;
     producer.begin_transaction().unwrap();
     produce(&producer, "t", 0..1).await;
 
-    let admin = Admin::new(client);
     let partitions = [("t".to_owned(), 0)];
     let hanging = find_hanging_transactions(&admin, &partitions, i64::MAX).await;
     assert!(hanging.unwrap().is_empty());
