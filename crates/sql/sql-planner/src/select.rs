@@ -291,15 +291,7 @@ impl Parser {
             }
         }
 
-        let query = self.parse_union()?;
-
-        self.ctes.truncate(outer_cte_count);
-        self.depth -= 1;
-        Ok(query)
-    }
-
-    /// Parses one `SELECT`, or several that are joined by `UNION` or `UNION ALL`.
-    fn parse_union(&mut self) -> Result<Select> {
+        // The union is parsed here, because another function would add a stack frame to each level of nesting.
         let pos = self.token_pos();
         let mut queries = vec![self.parse_select()?];
         // Whether the rows of all `queries` so far are deduplicated.
@@ -316,6 +308,8 @@ impl Parser {
             queries.push(self.parse_select()?);
         }
 
+        self.ctes.truncate(outer_cte_count);
+        self.depth -= 1;
         Ok(combine_queries(pos, queries, is_distinct))
     }
 
