@@ -121,6 +121,7 @@ struct ShutdownWatch<'a, F> {
 
 impl<F: Future> ShutdownWatch<'_, F> {
     /// Returns true once, in the first turn after shutdown has started.
+    #[inline(always)]
     fn poll_start(&mut self, signal: &ShutdownSignal, cx: &mut Context<'_>) -> bool {
         // The task's waker never changes, so one poll registers it for good.
         let should_poll = !self.is_waker_registered || signal.has_unobserved_start();
@@ -313,6 +314,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Reads once and sends once. Fails with the reason if the connection must close.
+    #[inline(always)]
     fn run_round(&mut self, cx: &mut Context<'_>) -> Result<RoundOutcome, CloseReason> {
         let has_received = self.receive(cx)?;
         let has_queued = self.queue_ready_responses(cx);
@@ -338,11 +340,13 @@ impl<S: Service> Connection<S> {
 
     /// Returns whether the queued output must wait for the next turn. A turn sends at most one slice of file data. It
     /// still sends the in-memory bytes that end that response, because the peer cannot use an incomplete response.
+    #[inline(always)]
     fn must_defer_response(&self) -> bool {
         self.has_sent_file_slice && !self.output.is_empty() && !self.output.all_ranges_sent()
     }
 
     /// Sends queued responses with one system call. Returns whether any bytes were sent.
+    #[inline(always)]
     fn send(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         let service = &*self.resources.service;
 
@@ -363,6 +367,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Returns the reason to close the connection, once everything that must precede the close has been sent.
+    #[inline(always)]
     fn take_close_reason(&mut self) -> Option<CloseReason> {
         if !self.output.is_empty() || self.transport.has_buffered_output() {
             return None;
@@ -379,6 +384,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
+    #[inline(always)]
     fn can_accept_frames(&self) -> bool {
         let unsent = self.output.unsent_bytes() + self.ready_bytes;
         !self.is_closing
@@ -391,6 +397,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Returns whether a quota is throttling the peer. If so, the task is woken when the throttle ends.
+    #[inline(always)]
     fn is_muted(&mut self, cx: &mut Context<'_>) -> bool {
         (self.throttle_timer.is_some() || self.cx.throttle.is_set()) && self.poll_mute(cx)
     }
@@ -613,6 +620,7 @@ impl<S: Service> Connection<S> {
     }
 
     /// Fails if the connection is too slow or has been idle for too long. Otherwise returns when to check again.
+    #[inline(always)]
     fn check_deadlines(&self, now: Instant) -> Result<Option<Instant>, CloseReason> {
         if let Some(reason) = self.slow_close_reason(now) {
             self.resources.options.observer.slow_request_closed();

@@ -117,6 +117,7 @@ impl ReceiveBuffer {
     }
 
     /// Returns the size of the first frame, once its four-byte prefix has arrived.
+    #[inline(always)]
     fn first_frame_size(&self) -> Result<Option<usize>, ProtocolError> {
         let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else {
             return Ok(None);
@@ -134,6 +135,7 @@ impl ReceiveBuffer {
     }
 
     /// Returns whether all received bytes have been consumed.
+    #[inline(always)]
     pub(crate) fn is_drained(&self) -> bool {
         self.start == self.buffer.len()
     }
