@@ -210,13 +210,18 @@ fn mask_paths<'a>(paths: &[Vec<PathStep>], bytes: Cow<'a, [u8]>) -> Cow<'a, [u8]
 
 /// Returns the start and end in `json` of each field at `paths`, sorted by start.
 fn field_ranges(paths: &[Vec<PathStep>], json: &[u8]) -> Vec<(usize, usize)> {
+    // Filters, columns and previews leave out Kafka Connect's envelope, so a rule may leave it out too.
+    let roots = [Some(json), json::connect_payload(json)];
+
     let mut ranges = Vec::new();
-    for path in paths {
-        json::visit_at_path(json, path, &mut |field| {
-            // `field` is a slice of `json`, so the difference of the addresses is its position.
-            let start = field.as_ptr() as usize - json.as_ptr() as usize;
-            ranges.push((start, start + field.len()));
-        });
+    for root in roots.into_iter().flatten() {
+        for path in paths {
+            json::visit_at_path(root, path, &mut |field| {
+                // `field` is a slice of `json`, so the difference of the addresses is its position.
+                let start = field.as_ptr() as usize - json.as_ptr() as usize;
+                ranges.push((start, start + field.len()));
+            });
+        }
     }
 
     ranges.sort_unstable();
@@ -287,6 +292,25 @@ mod tests {
                 .for_topic("other")
                 .is_empty()
         );
+    }
+
+    /// Regression test: the column `value.card` showed the field that the rule `value.card` names.
+    #[test]
+    fn rule_may_leave_out_the_payload_of_a_connect_envelope() {
+        let envelope: &[u8] = br#"{"schema":{},"payload":{"id":1,"card":4242}}"#;
+
+        for rules in [
+            ["t:value.card", "t:value.absent"],
+            ["t:value.payload.card", "t:value.absent"],
+            ["t:value.card", "t:value.payload.card"],
+        ] {
+            let topic_masks = masks(&rules).for_topic("t");
+            assert_eq!(
+                &*topic_masks.mask_value(Cow::Borrowed(envelope)),
+                br#"{"schema":{},"payload":{"id":1,"card":"(hidden)"}}"#,
+                "{rules:?}"
+            );
+        }
     }
 
     #[test]
