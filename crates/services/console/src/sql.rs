@@ -40,7 +40,7 @@ pub(crate) async fn get_catalog(caller: Caller) -> HandlerResult {
 pub(crate) async fn list_queries(caller: Caller) -> HandlerResult {
     Catalog::load(&caller)
         .await?
-        .queries_response(&caller.ctx)
+        .queries_response(&caller)
         .await
 }
 

@@ -163,6 +163,19 @@ impl Session {
         queries
     }
 
+    /// Returns whether the user may pause, resume and terminate `query`: as its author, or as an administrator.
+    pub(crate) fn may_control(&self, query: &StoredQuery) -> bool {
+        let Some(permissions) = &self.permissions else {
+            return true;
+        };
+
+        let is_author = query
+            .author
+            .as_ref()
+            .is_some_and(|author| author.principal == permissions.user.principal);
+        is_author || permissions.is_administrator()
+    }
+
     /// Returns the records that a query from [`Session::queries`] has skipped on all nodes.
     pub(crate) fn skipped_records(&self, query: &StoredQuery) -> streams_dsl::SkipCounts {
         self.engine

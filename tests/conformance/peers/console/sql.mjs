@@ -327,11 +327,10 @@ async function acls() {
   await execute("CREATE STREAM mine WITH (KAFKA_TOPIC = 'mine') AS SELECT * FROM rides", "Completed");
 
   await page.getByRole("link", { name: "Running queries" }).click();
-  await queryRow("RIDES_COPY").getByRole("button", { name: "Pause" }).click();
-  await confirm("Pause", "will stop updating");
-  await waitForText(/ALTER/i, "dialog");
-  await click("Cancel");
-  ensure(await queryRow("SALARIES_COPY").count() === 0 && !shell("SHOW QUERIES").includes("PAUSED"), "the ACLs should apply to queries");
+  await queryRow("MINE").getByRole("button", { name: "Pause" }).waitFor();
+  await queryRow("RIDES_COPY").waitFor();
+  ensure(await queryRow("RIDES_COPY").getByRole("button").count() === 0, "another user's query should have no action");
+  ensure(await queryRow("SALARIES_COPY").count() === 0, "the ACLs should apply to queries");
 
   await click("Log out");
   await logIn("admin", "a:dmin");

@@ -5,7 +5,6 @@ import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { count, duration, formatLag, plural } from "../lib/format.js";
 import { wrappedName } from "../lib/names.js";
-import { mayChangeCluster, mayWriteTopics } from "../lib/permissions.js";
 import { badge, button, callout, card, details, emptyState, grid, loading, pageHeader, simpleTable, stats } from "../lib/ui.js";
 
 const POLL_MS = 3000;
@@ -36,8 +35,6 @@ const ACTIONS = {
   },
 };
 
-/** Controlling a query takes ALTER on the cluster or being its author, who needed WRITE on its result topic. */
-const mayControlQueries = (page) => mayChangeCluster(page, "ALTER") || mayWriteTopics(page);
 const queryUrl = ({ id }) => buildUrl("/sql/queries", { query: id });
 const stateBadge = ({ state }) => badge(...(STATES[state] ?? [state]));
 const sourceLink = ({ name, topic }) =>
@@ -87,7 +84,7 @@ function queryList(page, { data: { has_server: hasServer, queries }, lags }) {
       { name: "Lag", kind: "number", render: (query) => formatLag(lags.get(query.group)) },
       hasTimeLag && { name: "Time lag", kind: "number wide", render: (query) => duration(lags.get(query.group)?.seconds) },
       { name: "Dropped", kind: "number wide", render: dropped },
-      mayControlQueries(page)
+      queries.some((query) => query.can_control)
         && { name: "Actions", kind: "row-actions wide", render: (query) => actionButtons(page, query, queries, true) },
     ].filter(Boolean),
     empty: card({}, emptyState({ icon: "Activity", title: "No running queries", text, action: button("Open the editor", { href: "/sql" }) })),
@@ -101,7 +98,7 @@ function queryDetails(page, query, lag, queries) {
       title: query.id,
       parent: { label: "Running queries", href: "/sql/queries" },
       badges: stateBadge(query),
-      actions: [lineage, mayControlQueries(page) && actionButtons(page, query, queries, false)],
+      actions: [lineage, actionButtons(page, query, queries, false)],
     }),
     query.error && callout("bad", query.error),
     stats([
@@ -134,6 +131,8 @@ function skippedCard({ skipped, dead_letter_topic: topic }) {
 }
 
 function actionButtons(page, query, queries, small) {
+  if (!query.can_control) return null;
+
   return [query.state === "PAUSED" ? "Resume" : "Pause", "Terminate"].map((verb) => button(verb, {
     icon: ACTIONS[verb].icon, kind: ACTIONS[verb].danger && "danger", small, onclick: () => confirmAction(page, verb, query, queries),
   }));

@@ -1,11 +1,13 @@
 //! The SQL catalog and the persistent queries, as far as the user may see them.
 
+use super::reason_to_reject_changes;
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::json_fields::array_items;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::sql_executor::SqlRequest;
 use crate::topics::is_internal_topic;
+use axum::http::Method;
 use client::TopicMetadata;
 use serde::Serialize;
 use serde_json::Value;
@@ -58,6 +60,8 @@ struct QueryView<'a> {
     error: &'a Value,
     skipped: &'a Value,
     dead_letter_topic: &'a Value,
+    /// Whether the user may pause, resume and terminate the query in this console.
+    can_control: bool,
 }
 
 #[derive(Serialize)]
@@ -105,7 +109,9 @@ impl Catalog {
     }
 
     /// Responds with the persistent queries. The topic of a source is null if the user may not see that source.
-    pub(super) async fn queries_response(&self, ctx: &UserContext) -> HandlerResult {
+    pub(super) async fn queries_response(&self, caller: &Caller) -> HandlerResult {
+        let Caller { service, ctx, .. } = caller;
+
         let mut declared_topics = BTreeMap::new();
         for source in self.sources() {
             if let (Some(name), Some(topic)) = (source["name"].as_str(), source["topic"].as_str()) {
@@ -125,9 +131,12 @@ impl Catalog {
             ctx.admin.list_topics().await?
         };
 
-        let queries = self
-            .queries()
-            .map(|query| query_view(query, &declared_topics, &topics));
+        let accepts_changes = reason_to_reject_changes(service, &Method::POST).is_none();
+        let queries = self.queries().map(|query| {
+            let mut view = query_view(query, &declared_topics, &topics);
+            view.can_control &= accepts_changes;
+            view
+        });
         Ok(ok_json_response(&QueryList {
             has_server: !self.0.is_null(),
             queries: queries.collect(),
@@ -195,6 +204,7 @@ fn query_view<'a>(
         error: &query["queryErrors"][0]["errorMessage"],
         skipped: &query["skippedRecords"],
         dead_letter_topic: &query["deadLetterTopic"],
+        can_control: query["canControl"] == true,
     }
 }
 

@@ -100,6 +100,7 @@ fn query_summary_json(session: &Session, query: &StoredQuery, state: &QueryState
         "queryErrors": query_errors_json(state),
         "skippedRecords": skipped_records_json(session, query),
         "deadLetterTopic": dead_letter_topic(&query.application),
+        "canControl": session.may_control(query),
     })
 }
 
