@@ -40,6 +40,8 @@ fn render_metrics_page() -> String {
          The metrics listener is disabled until you set `thalweg.metrics.listen` to an address, such as\n\
          `127.0.0.1:9404`. It serves `/metrics`, `/healthz` and `/readyz`. `/healthz` returns 503 if the node cannot\n\
          continue. `/readyz` returns 503, with the number of logs recovered, until the node is serving clients.\n\
+         On a broker, it also returns 503 while the cluster has too few brokers to create `__consumer_offsets`.\n\
+         It does not check `default.replication.factor`; `thalweg cluster health` does.\n\
          For a dashboard and alerts, see [Monitoring](monitor.md).\n\n## Node metrics\n\n{native}\n\
          ## Metrics compatible with other exporters\n\n\
          These metrics use the names from kafka_exporter and from the JMX exporter with Strimzi's rules. Partition\n\

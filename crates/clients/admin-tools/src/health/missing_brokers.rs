@@ -2,7 +2,7 @@
 
 use super::problem::{HealthProblem, HealthSeverity};
 use super::queries::QUERY_TIMEOUT;
-use client::{Admin, BrokerNode, ConfigResource, TopicMetadata};
+use client::{Admin, BrokerNode, ConfigResource, ErrorCode, TopicMetadata};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -46,8 +46,11 @@ pub(super) async fn diagnose(
     for broker in responsive {
         let resource = ConfigResource::Broker(Some(*broker));
         let query = tokio::time::timeout(QUERY_TIMEOUT, admin.describe_configs(&resource));
-        let Ok(Ok(entries)) = query.await else {
-            break;
+        let entries = match query.await {
+            Ok(Ok(entries)) => entries,
+            // The other brokers would deny the request too.
+            Ok(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => break,
+            Ok(Err(_)) | Err(_) => continue,
         };
 
         problems.clear();

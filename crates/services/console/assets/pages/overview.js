@@ -149,7 +149,7 @@ function statusWithoutProblems(brokers, unchecked) {
 
   if (unchecked) return callout("info", h("strong", null, "Only some checks could run."), ` ${unchecked}`);
   return callout("good", h("strong", null, "No problems found."),
-    " All partitions are online and in sync, and no consumer group is far behind.");
+    " All partitions that you can see are online and in sync, and no consumer group is far behind.");
 }
 
 function problems(data, isExpanded, onToggle) {
