@@ -56,6 +56,9 @@ pub const POWER_LOSSES: [NodeFault; 6] = [
     NodeFault::PowerLoss(JournalLost),
 ];
 
+/// The nodes to restart in turn, to upgrade a cluster from [`Cluster::start_with_version`] and then roll it back.
+pub const UPGRADE_AND_ROLLBACK: [i32; 6] = [1, 2, 3, 1, 2, 3];
+
 /// How the nodes are isolated from each other. This determines which faults can be injected into a single node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeIsolation {

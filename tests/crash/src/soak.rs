@@ -9,6 +9,7 @@ mod anomalies;
 mod clients;
 mod damage;
 mod resources;
+pub(crate) mod upgrade;
 
 use crate::cluster::{Cluster, NodeFault, NodeIsolation, ReadCommittedConsumer};
 use crate::rng::Rng;
@@ -146,14 +147,7 @@ pub(crate) fn run(
             .try_for_each(|(id, samples)| samples.sample(soak.cluster.pid(*id)?))?;
         fault_count += 1;
     }
-    let stored = soak.stop_writers_and_read(context)?;
-    let journals: Vec<_> = soak
-        .clients
-        .iter()
-        .map(|client| (client.name, &client.journal))
-        .collect();
-    let anomalies = find_anomalies(&journals, &stored);
-    ensure(anomalies.is_empty(), || anomalies.join("; "))?;
+    soak.stop_writers_and_check(context)?;
     context.report_measurement(&format!("{fault_count} faults, no anomalies; seed {seed}"));
     for client in &soak.clients {
         let ([transactions, records, reads], errors) = (client.progress(), client.journal.errors);
@@ -205,6 +199,15 @@ impl<'a> Soak<'a> {
         cluster.create_topic("events", EVENTS_PARTITIONS, &tiered)?;
         cluster.create_topic("table", TABLE_PARTITIONS, &compacted)?;
         cluster.create_topic("plain", PLAIN_PARTITIONS, &[("segment.bytes", "1048576")])?;
+        Soak::start_clients(context, cluster, seed)
+    }
+
+    /// Starts the clients and waits until all of them make progress. The topics must exist.
+    fn start_clients(
+        context: &ScenarioContext<'_>,
+        cluster: Cluster<'a>,
+        seed: u64,
+    ) -> Result<Soak<'a>, TestError> {
         let clients = Client::start_all(&cluster.bootstrap_servers(), &context.dir)?;
         let mut soak = Soak {
             clients,
@@ -299,6 +302,19 @@ impl<'a> Soak<'a> {
                 .zip(&before)
                 .all(|(now, then)| now >= then + REQUIRED_PROGRESS)
         })
+    }
+
+    /// Stops the writers, and fails unless the stored records match the clients' journals.
+    fn stop_writers_and_check(&mut self, context: &ScenarioContext<'_>) -> Result<(), TestError> {
+        let stored = self.stop_writers_and_read(context)?;
+        let journals: Vec<_> = self
+            .clients
+            .iter()
+            .map(|client| (client.name, &client.journal))
+            .collect();
+
+        let anomalies = find_anomalies(&journals, &stored);
+        ensure(anomalies.is_empty(), || anomalies.join("; "))
     }
 
     /// Stops the writers, reads every topic from the beginning, and waits until the consumers have reached the end.

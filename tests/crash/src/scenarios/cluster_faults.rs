@@ -4,10 +4,12 @@
 //! The load continues while a node is down and while it recovers. After each fault, the replicas must be identical, and
 //! the whole log is read.
 
+use super::exactly_once;
 use crate::Options;
 use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES};
 use crate::load::{LoadGenerator, LoadProfile, NodeState, TOPIC, read_log};
 use crate::rng::Rng;
+use crate::soak;
 use crate::volume::PowerLossMode::JournalLost;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
@@ -46,7 +48,7 @@ pub(super) fn survives_kills(
 
 /// Restarts nodes cleanly under load. Checks that no acknowledged record is lost (I1), replicas match (I5), consumed
 /// records never change (I6), and retries cause no duplicates (I12). With `--old-binary`, three restarts upgrade the
-/// nodes and three more downgrade them.
+/// nodes and three more downgrade them, and two more clusters do the same with consumer groups and transactions.
 pub(super) fn survives_restarts(
     context: &ScenarioContext<'_>,
     options: &Options,
@@ -57,7 +59,14 @@ pub(super) fn survives_restarts(
         NodeIsolation::Process,
         &[NodeFault::Terminate],
         if options.older_binary.is_some() { 6 } else { 3 },
-    )
+    )?;
+
+    let Some(older) = options.older_binary.as_deref() else {
+        return Ok(());
+    };
+    soak::upgrade::run(context, older, options.seed).context("upgrade with consumer groups")?;
+    exactly_once::survives_upgrade(context, older, options.seed)
+        .context("upgrade with a transactional application")
 }
 
 /// Cuts nodes off the network or suspends them, which leaves former leaders running. Checks that no acknowledged record

@@ -1,6 +1,6 @@
 //! Tests exactly-once processing with real processes: a transactional consume-transform-produce application runs
 //! against three nodes. The application and the nodes are killed repeatedly, or the nodes are partitioned, suspended or
-//! powered off.
+//! powered off, or they are upgraded and rolled back.
 //! The application is a separate program with an unmodified client (`tests/conformance/peers/go/mover/main.go`). For
 //! each number that it reads, it writes the number to the same partition of another topic and records a money transfer
 //! between two accounts. At the end, the output must equal the input, with each record once and in order. Throughout
@@ -8,7 +8,9 @@
 //! read or partially visible transaction.
 
 use crate::Options;
-use crate::cluster::{Cluster, NodeFault, NodeIsolation, POWER_LOSSES, ReadCommittedConsumer};
+use crate::cluster::{
+    Cluster, NodeFault, NodeIsolation, POWER_LOSSES, ReadCommittedConsumer, UPGRADE_AND_ROLLBACK,
+};
 use crate::rng::Rng;
 use crate::wire::messages;
 use conformance::error::{ErrorContext, TestError, ensure};
@@ -21,7 +23,7 @@ use history_checker::{
     check_transactions,
 };
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ enum FaultTarget {
     Application,
     Leader,
     GroupCoordinator,
+    Node(i32),
 }
 
 const KILL_TARGETS: [FaultTarget; 4] = [
@@ -83,7 +86,8 @@ pub(super) fn survives_kills(
         .take(kills as usize)
         .map(|victim| (victim, NodeFault::Kill))
         .collect();
-    run_and_check(context, &faults, NodeIsolation::Process, options.seed)
+    let cluster = Cluster::start(context, NodeIsolation::Process)?;
+    run_and_check(context, &faults, cluster, options.seed)
 }
 
 /// Checks exactly-once processing (I13) under network partitions and pauses.
@@ -98,12 +102,8 @@ pub(super) fn survives_network_partitions(
         .zip(NETWORK_FAULTS.into_iter().cycle())
         .take(count as usize)
         .collect();
-    run_and_check(
-        context,
-        &faults,
-        NodeIsolation::NetworkNamespace,
-        options.seed,
-    )
+    let cluster = Cluster::start(context, NodeIsolation::NetworkNamespace)?;
+    run_and_check(context, &faults, cluster, options.seed)
 }
 
 /// Checks that committed records are durable on enough replicas to survive power losses (I2).
@@ -117,16 +117,34 @@ pub(super) fn survives_power_losses(
         .zip(POWER_LOSSES.into_iter().cycle())
         .take(options.kill_count.unwrap_or(DEFAULT_KILL_COUNT) as usize)
         .collect();
-    run_and_check(context, &faults, NodeIsolation::Volume, options.seed)
+    let cluster = Cluster::start(context, NodeIsolation::Volume)?;
+    run_and_check(context, &faults, cluster, options.seed)
+}
+
+/// Checks exactly-once processing (I13) during a rolling upgrade from `older` and its rollback.
+pub(super) fn survives_upgrade(
+    context: &ScenarioContext<'_>,
+    older: &Path,
+    seed: u64,
+) -> Result<(), TestError> {
+    let mut faults = Vec::new();
+    for node in UPGRADE_AND_ROLLBACK {
+        faults.push((FaultTarget::Node(node), NodeFault::Terminate));
+        // A running application has its position in memory. Only its successor depends on the committed offsets.
+        faults.push((FaultTarget::Application, NodeFault::Kill));
+    }
+
+    let cluster = Cluster::start_with_version(context, NodeIsolation::Process, Some(older))?;
+    run_and_check(context, &faults, cluster, seed)
 }
 
 fn run_and_check(
     context: &ScenarioContext<'_>,
     faults: &[(FaultTarget, NodeFault)],
-    isolation: NodeIsolation,
+    cluster: Cluster<'_>,
     seed: u64,
 ) -> Result<(), TestError> {
-    let (stats, history) = run_with_faults(context, "once", faults, isolation, seed, false)?;
+    let (stats, history) = run_with_faults(context, "once", faults, cluster, seed, false)?;
     let anomalies: Vec<String> = check_transactions(&history)
         .anomalies
         .iter()
@@ -161,7 +179,7 @@ pub(super) fn detects_non_transactional_commits(
         context,
         "apart",
         &[(FaultTarget::Application, NodeFault::Kill)],
-        NodeIsolation::Process,
+        Cluster::start(context, NodeIsolation::Process)?,
         options.seed,
         false,
     )?;
@@ -183,7 +201,7 @@ pub(super) fn detects_aborted_reads(
         context,
         "once",
         &[(FaultTarget::Application, NodeFault::Kill)],
-        NodeIsolation::Process,
+        Cluster::start(context, NodeIsolation::Process)?,
         options.seed,
         true,
     )?;
@@ -195,12 +213,12 @@ fn run_with_faults(
     context: &ScenarioContext<'_>,
     offsets: &str,
     faults: &[(FaultTarget, NodeFault)],
-    isolation: NodeIsolation,
+    cluster: Cluster<'_>,
     seed: u64,
     ignores_aborts: bool,
 ) -> Result<(String, TransactionHistory), TestError> {
     let started = now();
-    let mut play = ExactlyOnceRun::start(context, offsets, isolation)?;
+    let mut play = ExactlyOnceRun::start(context, offsets, cluster)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
     for (victim, fault) in faults {
         let node = play
@@ -283,12 +301,12 @@ impl<'a> ExactlyOnceRun<'a> {
     fn start(
         ctx: &'a ScenarioContext<'a>,
         offsets: &'a str,
-        isolation: NodeIsolation,
+        cluster: Cluster<'a>,
     ) -> Result<ExactlyOnceRun<'a>, TestError> {
         let binary = external_tools::go_binary("mover")?;
         let play = ExactlyOnceRun {
             ctx,
-            cluster: Cluster::start(ctx, isolation)?,
+            cluster,
             binary,
             offsets,
             application: None,
@@ -390,6 +408,7 @@ impl<'a> ExactlyOnceRun<'a> {
     fn find_target_node(&mut self, victim: FaultTarget) -> Result<Option<i32>, TestError> {
         let coordinator = match victim {
             FaultTarget::Application => return Ok(None),
+            FaultTarget::Node(id) => return self.cluster.recover_all().map(|()| Some(id)),
             FaultTarget::Leader => None,
             FaultTarget::TransactionCoordinator => {
                 Some(messages::find_transaction_coordinator(APPLICATION_ID))
