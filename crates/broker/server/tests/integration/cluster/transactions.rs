@@ -398,10 +398,11 @@ async fn transaction_that_the_user_may_not_describe_is_not_reported_as_hanging()
     let hanging = find_hanging_transactions(&admin, &partitions, i64::MAX).await;
     assert!(hanging.unwrap().is_empty());
 
+    // This ACL hides the producer's ID, but leaves most others visible.
     let deny_describe = Acl {
         resource_type: ResourceType::TransactionalId,
-        name: "*".into(),
-        pattern: PatternType::Literal,
+        name: "mov".into(),
+        pattern: PatternType::Prefixed,
         principal: "User:*".into(),
         host: "*".into(),
         operation: Operation::Describe,
