@@ -402,6 +402,8 @@ def grow_to_three_nodes():
     admin("produce", "orders", "--transaction", stdin="second order")
     assert admin("consume", "orders").stdout.splitlines() == ["first order", "second order"]
 
+    guide("Add replicas after growing to three brokers")
+
 
 def reject_unsafe_values():
     check_sync_fails("cannot change dedicatedControllers.enabled", dedicatedControllers={"enabled": True})
