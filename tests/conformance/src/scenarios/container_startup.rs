@@ -446,6 +446,24 @@ pub(super) fn image_scripts_run_kafka_tools(
             "g t 0 0 1 1 - - -\n",
         ),
         (
+            "kafka-consumer-groups $B --reset-offsets --group g --group h --topic t --to-current | tr -s ' '",
+            "g t 0 0\nh t 0 1\n",
+        ),
+        (
+            "kafka-consumer-groups $B --delete --group g --group h",
+            "The group id does not exist.\n\nThese consumer groups were deleted successfully: 'g'\n",
+        ),
+        (
+            "kafka-topics $B --create --topic t2; kafka-topics $B --delete --topic t2,t3
+             kafka-topics $B --list --topic t2; kafka-topics $B --alter --topic t2 --partitions 2 --if-exists
+             kafka-topics $B --delete --topic ^ --if-exists; echo \"[$(kafka-topics $B --list --topic t,t2)]\"",
+            "[t]",
+        ),
+        (
+            "kafka-configs $B --alter --user a --add-config SCRAM-SHA-256=[ password=secret] 2>&1 || true",
+            "belongs to no option",
+        ),
+        (
             "kafka-acls $B --add --allow-principal User:a --consumer --topic t --group g",
             "name=g, patternType=LITERAL)`: \n \t(principal=User:a, host=*, operation=READ, permissionType=ALLOW)\n",
         ),

@@ -29,11 +29,11 @@ enum Tool {
     Acls(acls::AclsArgs),
     /// Describe or alter configs, quotas and SCRAM credentials, as kafka-configs does
     Configs(configs::ConfigsArgs),
-    /// List, describe or reset consumer groups, as kafka-consumer-groups does
+    /// List, describe, reset or delete consumer groups, as kafka-consumer-groups does
     ConsumerGroups(consumer_groups::ConsumerGroupsArgs),
     /// Print the offsets of partitions, as kafka-get-offsets does
     GetOffsets(get_offsets::GetOffsetsArgs),
-    /// Describe topics, as kafka-topics --describe does
+    /// Describe or list topics, as kafka-topics does
     DescribeTopics(topics::DescribeTopicsArgs),
 }
 

@@ -12,8 +12,8 @@ use authorizer::{Acl, Permission, Resource, ResourceType};
 use cli_common::output::Failure;
 use cli_common::units::convert_config_value;
 use client::{NewTopic, QuotaEntity};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::File;
@@ -427,8 +427,21 @@ impl AclEntry {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct QuotaEntry {
+    #[serde(default, deserialize_with = "non_null_name")]
     user: Option<String>,
+    #[serde(default, deserialize_with = "non_null_name")]
     client_id: Option<String>,
     ip: Option<String>,
     limits: BTreeMap<String, String>,
+}
+
+/// Rejects a key without a value, which an unset template variable leaves. If it counted as omitted, the quota would
+/// apply to every user or every client ID.
+fn non_null_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    match Option::<String>::deserialize(deserializer)? {
+        Some(name) => Ok(Some(name)),
+        None => Err(serde::de::Error::custom(
+            "user or clientId has no value: set it, or remove the key",
+        )),
+    }
 }

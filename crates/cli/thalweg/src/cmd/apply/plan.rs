@@ -281,7 +281,11 @@ impl ConfigChange {
 
 /// Returns a retention as a number to compare. A negative or unreported retention is unlimited.
 fn retention_limit(value: &str) -> u64 {
-    value.trim().parse().unwrap_or(u64::MAX)
+    // Brokers parse a signed number, so `-0` is zero.
+    match value.trim().parse::<i64>() {
+        Ok(limit @ 0..) => limit.unsigned_abs(),
+        _ => u64::MAX,
+    }
 }
 
 fn list_items(value: &str) -> BTreeSet<&str> {

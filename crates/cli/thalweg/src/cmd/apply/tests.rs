@@ -117,6 +117,7 @@ fn changes_that_can_delete_records_are_marked_even_if_the_old_value_is_inherited
         ("retention.ms", "604800000", "7d", false),
         ("retention.ms", "604800000", "30d", false),
         ("retention.ms", "604800000", "-1", false),
+        ("retention.ms", "604800000", "-0", true),
         ("retention.bytes", "-1", "1TiB", true),
         ("delete.retention.ms", "86400000", "0", true),
         ("min.compaction.lag.ms", "1000", "0", true),
@@ -138,6 +139,15 @@ fn changes_that_can_delete_records_are_marked_even_if_the_old_value_is_inherited
         let marks: Vec<bool> = plan.changes.iter().map(Change::destroys_data).collect();
         assert_eq!(marks, [destroys_data], "{name}: {from} -> {to}");
     }
+}
+
+#[test]
+fn quota_with_a_null_user_does_not_apply_to_all_users() {
+    let file = "{version: 1, quotas: [{user: null, clientId: c, limits: {producer_byte_rate: 1}}]}";
+
+    let error = parse(file).unwrap_err();
+
+    assert!(error.to_string().contains("has no value"), "{error}");
 }
 
 #[test]

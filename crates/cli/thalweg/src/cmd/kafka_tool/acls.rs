@@ -90,6 +90,10 @@ enum InvalidAcls {
     NoPrincipal,
     #[error("--add requires --resource-pattern-type literal or prefixed")]
     InexactPattern,
+    #[error(
+        "--cluster requires --resource-pattern-type literal: change its ACLs with a separate command"
+    )]
+    ClusterPattern,
 }
 
 /// Parses a name such as `DescribeConfigs` or `DESCRIBE_CONFIGS`.
@@ -218,13 +222,26 @@ impl AclsArgs {
         Ok(entries)
     }
 
+    /// Rejects `--cluster` where Kafka's tool ignores it. To apply it would change more ACLs than that tool does.
+    fn check_cluster_pattern(&self) -> Result<(), InvalidAcls> {
+        let is_literal = matches!(self.resource_pattern_type, PatternArg::Literal);
+        if self.cluster.is_some() && !is_literal && !self.idempotent {
+            return Err(InvalidAcls::ClusterPattern);
+        }
+        Ok(())
+    }
+
     fn acls_to_add(&self) -> Result<BTreeSet<Acl>, InvalidAcls> {
+        self.check_cluster_pattern()?;
+
         let acls = self.entries()?.into_iter().map(only_match);
         acls.collect::<Option<_>>()
             .ok_or(InvalidAcls::InexactPattern)
     }
 
     fn filters_to_remove(&self) -> Result<Vec<AclFilter>, InvalidAcls> {
+        self.check_cluster_pattern()?;
+
         let names_operations = self.producer || self.consumer || !self.operation.is_empty();
         let resources = self.resources();
         let removes_whole_resources =
@@ -395,6 +412,10 @@ mod tests {
         assert_eq!(
             filters("--allow-principal User:a"),
             Err(InvalidAcls::NoResource)
+        );
+        assert_eq!(
+            filters("--topic t --cluster --resource-pattern-type prefixed"),
+            Err(InvalidAcls::ClusterPattern)
         );
     }
 }

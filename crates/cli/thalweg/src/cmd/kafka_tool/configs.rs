@@ -53,6 +53,8 @@ enum EntityType {
 enum InvalidConfigs {
     #[error("--add-config must have the form NAME=VALUE,NAME=[VALUE,VALUE]")]
     Syntax,
+    #[error("{0} is in both --add-config and --delete-config")]
+    AddedAndDeleted(String),
     #[error(
         "a SCRAM credential must have the form [password=TEXT] or [iterations=N,password=TEXT]"
     )]
@@ -92,8 +94,8 @@ pub(super) async fn run(admin: &Admin, args: &ConfigsArgs) -> Result<(), Failure
         return Ok(());
     }
 
-    let added = parse_configs(args.add_config.as_deref().unwrap_or_default())?;
-    let changes = config_changes(added, args.delete_config.clone());
+    let added = args.add_config.as_deref().unwrap_or_default();
+    let changes = parse_changes(added, &args.delete_config)?;
     if has_quotas {
         alter_quotas_or_credentials(admin, &quota_entity(types, names), &changes).await?;
     } else {
@@ -117,6 +119,17 @@ fn print_completed(entity_type: EntityType, name: &str) -> Result<(), Failure> {
     } else {
         print_line(format_args!("Completed updating config for {noun} {name}."))
     }
+}
+
+/// Parses the values of `--add-config` and `--delete-config`.
+fn parse_changes(added: &str, deleted: &[String]) -> Result<Changes, InvalidConfigs> {
+    let added = parse_configs(added)?;
+    let deleted: Vec<String> = deleted.iter().map(|name| name.trim().to_owned()).collect();
+
+    if let Some((name, _)) = added.iter().find(|(name, _)| deleted.contains(name)) {
+        return Err(InvalidConfigs::AddedAndDeleted(name.clone()));
+    }
+    Ok(config_changes(added, deleted))
 }
 
 /// Parses `NAME=VALUE,NAME=[VALUE,VALUE]`, and removes the brackets.
@@ -387,7 +400,9 @@ fn format_java_double(number: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{InvalidConfigs, format_java_double, parse_configs, parse_credential};
+    use super::{
+        InvalidConfigs, format_java_double, parse_changes, parse_configs, parse_credential,
+    };
 
     #[test]
     fn brackets_keep_lists_and_credentials_together() {
@@ -406,6 +421,14 @@ mod tests {
         for text in ["iterations=4096", "password=", "password=a,salt=b"] {
             assert!(parse_credential(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn config_cannot_be_both_added_and_deleted() {
+        assert_eq!(
+            parse_changes("a=1,b=2", &[" b".to_owned()]),
+            Err(InvalidConfigs::AddedAndDeleted("b".to_owned()))
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `kafka-consumer-groups`.
 //!
-//! Kafka's tool prints an error but exits with status 0 if a group to describe does not exist, or a group to reset is
-//! active. Init containers that run again rely on this, so these commands do the same.
+//! Kafka's tool prints an error but exits with status 0 if a group to describe or delete does not exist, or a group to
+//! reset or delete is active. Init containers that run again rely on this, so these commands do the same.
 
 use crate::cmd::group::reset::{
     TopicSelection, parse_duration_arg, parse_time_arg, parse_topic_selection, resolve_partitions,
@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 use cli_common::output::{Failure, print_line, sanitize_for_terminal};
 use cli_common::time::now_ms;
 use client::{Admin, ErrorCode, GroupDescription, GroupMember, Isolation, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The cell for a value that is unknown or does not exist.
 const MISSING: &str = "-";
@@ -19,10 +19,10 @@ const MISSING: &str = "-";
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").required(true))]
 #[command(group = ArgGroup::new("groups").conflicts_with("list"))]
-#[command(group = ArgGroup::new("view").conflicts_with_all(["list", "reset_offsets"]))]
-#[command(group = ArgGroup::new("scope").conflicts_with_all(["list", "describe"]))]
-#[command(group = ArgGroup::new("target").conflicts_with_all(["list", "describe"]))]
-#[command(group = ArgGroup::new("mode").conflicts_with_all(["list", "describe"]))]
+#[command(group = ArgGroup::new("view").conflicts_with_all(["list", "reset_offsets", "delete"]))]
+#[command(group = ArgGroup::new("scope").conflicts_with_all(["list", "describe", "delete"]))]
+#[command(group = ArgGroup::new("target").conflicts_with_all(["list", "describe", "delete"]))]
+#[command(group = ArgGroup::new("mode").conflicts_with_all(["list", "describe", "delete"]))]
 pub(super) struct ConsumerGroupsArgs {
     /// List consumer groups
     #[arg(long, group = "action")]
@@ -33,6 +33,9 @@ pub(super) struct ConsumerGroupsArgs {
     /// Reset the offsets of inactive groups
     #[arg(long, group = "action", requires_all = ["groups", "scope", "target"])]
     reset_offsets: bool,
+    /// Delete inactive groups and their offsets
+    #[arg(long, group = "action", requires = "groups")]
+    delete: bool,
     /// A group
     #[arg(long, group = "groups")]
     group: Vec<String>,
@@ -60,6 +63,9 @@ pub(super) struct ConsumerGroupsArgs {
     /// Reset to the latest offset
     #[arg(long, group = "target")]
     to_latest: bool,
+    /// Keep the committed offset, or reset to the latest offset if there is none
+    #[arg(long, group = "target")]
+    to_current: bool,
     /// Reset to this offset
     #[arg(long, group = "target")]
     to_offset: Option<i64>,
@@ -94,7 +100,7 @@ impl ConsumerGroupsArgs {
         } else if let Some(duration_ms) = self.by_duration {
             OffsetResetTarget::Time(now_ms().saturating_sub(duration_ms).max(0))
         } else {
-            assert!(self.to_latest, "clap requires a target");
+            assert!(self.to_latest || self.to_current, "clap requires a target");
             OffsetResetTarget::Latest
         }
     }
@@ -109,6 +115,9 @@ pub(super) async fn run(admin: &Admin, args: &ConsumerGroupsArgs) -> Result<(), 
 
     if args.reset_offsets {
         return reset(admin, &groups, args).await;
+    }
+    if args.delete {
+        return delete(admin, &groups).await;
     }
     for group in &groups {
         if args.describe {
@@ -261,6 +270,47 @@ fn number_cell(number: Option<i64>) -> String {
     number.map_or_else(|| MISSING.to_owned(), |number| number.to_string())
 }
 
+async fn delete(admin: &Admin, groups: &[String]) -> Result<(), Failure> {
+    let ids: BTreeSet<&String> = groups.iter().collect();
+
+    let mut deleted = Vec::new();
+    let mut failures = Vec::new();
+    for id in ids {
+        let name = sanitize_for_terminal(id);
+        let Err(error) = admin.delete_group(id).await else {
+            deleted.push(format!("'{name}'"));
+            continue;
+        };
+
+        let exception = match error.code() {
+            Some(ErrorCode::GroupIdNotFound) => {
+                "GroupIdNotFoundException: The group id does not exist."
+            }
+            Some(ErrorCode::NonEmptyGroup) => "GroupNotEmptyException: The group is not empty.",
+            _ => return Err(error.into()),
+        };
+        failures.push(format!(
+            "* Group '{name}' could not be deleted due to: org.apache.kafka.common.errors.{exception}"
+        ));
+    }
+
+    let deleted = deleted.join(", ");
+    if failures.is_empty() {
+        return print_line(format_args!(
+            "Deletion of requested consumer groups ({deleted}) was successful."
+        ));
+    }
+
+    print_line("\nError: Deletion of some consumer groups failed:")?;
+    print_line(failures.join("\n"))?;
+    if !deleted.is_empty() {
+        print_line(format_args!(
+            "\nThese consumer groups were deleted successfully: {deleted}"
+        ))?;
+    }
+    Ok(())
+}
+
 async fn reset(admin: &Admin, groups: &[String], args: &ConsumerGroupsArgs) -> Result<(), Failure> {
     if !args.execute && !args.dry_run {
         eprintln!("WARN: No action will be performed as the --execute option is missing.");
@@ -320,6 +370,14 @@ async fn new_offsets(
 
     let mut offsets = BTreeMap::new();
     for key in partitions {
+        // As in Kafka, a committed offset stays even if it is outside the log.
+        if args.to_current
+            && let Some(&offset) = committed.get(&key)
+        {
+            offsets.insert(key, offset);
+            continue;
+        }
+
         let (topic, partition) = &key;
         let (start, end) = client.offset_range(topic, *partition, isolation).await?;
         let mut known = PartitionOffsets {

@@ -1,4 +1,4 @@
-//! `kafka-topics --describe`, without the columns for eligible leader replicas.
+//! `kafka-topics --list`, and `--describe` without the columns for eligible leader replicas.
 
 use crate::names::topic_name_predicate;
 use clap::Args;
@@ -16,6 +16,9 @@ pub(super) struct DescribeTopicsArgs {
     /// Omit internal topics
     #[arg(long)]
     exclude_internal: bool,
+    /// Print only the names, and succeed even if no topic matches
+    #[arg(long)]
+    names: bool,
 }
 
 pub(super) async fn describe(admin: &Admin, args: &DescribeTopicsArgs) -> Result<(), Failure> {
@@ -24,6 +27,11 @@ pub(super) async fn describe(admin: &Admin, args: &DescribeTopicsArgs) -> Result
     topics.retain(|topic| is_selected(&topic.name));
     if args.exclude_internal {
         topics.retain(|topic| !topic.internal);
+    }
+
+    if args.names {
+        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        return print_line(names.join("\n"));
     }
 
     if let Some(name) = &args.topic
