@@ -188,6 +188,11 @@ fn run_workload(
     plan.format_storage(context, &[])?;
     // Take a metadata snapshot after every change.
     let plan = plan.with_config("metadata.log.max.record.bytes.between.snapshots", "1");
+    // Thalweg only checks whether a snapshot is due at this interval, which is a minute by default.
+    let plan = match kind {
+        BrokerKind::Thalweg => plan.with_config("log.flush.offset.checkpoint.interval.ms", "500"),
+        BrokerKind::Kafka => plan,
+    };
     let started = unix_ms()?;
     let node = plan.start(context)?;
     let mut java = TablePeer::start("java", &node.address, &[], &context.dir)?;
