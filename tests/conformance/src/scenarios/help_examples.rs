@@ -224,10 +224,16 @@ fn is_checked_for_json(example: &str) -> bool {
 fn preserves_test_data(example: &str) -> bool {
     const SAFE_SUBCOMMANDS: &str = "list describe get cluster token user acl security profile version debug doctor \
                                     quota bench produce consume offsets verify lag show check diff export completion man \
-                                    mirror";
-    example
+                                    mirror set reset-offsets streams producers hanging apply migrate register \
+                                    compatibility sql";
+
+    // The command may follow another one that provides its input.
+    let Some((_, arguments)) = example.split_once("thalweg ") else {
+        return false;
+    };
+
+    arguments
         .split(' ')
-        .skip(1)
         .take(2)
         .any(|word| SAFE_SUBCOMMANDS.split(' ').any(|safe| safe == word))
 }
