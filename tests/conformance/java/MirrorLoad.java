@@ -23,6 +23,8 @@ public final class MirrorLoad {
     private static final List<String> CODECS = List.of("none", "gzip", "snappy", "lz4", "zstd");
     private static final int PARTITIONS = 3;
     private static final long PAUSE_NS = 100_000_000;
+    /** How long each transaction stays open after its records are written. */
+    private static final long TRANSACTION_OPEN_NS = Long.getLong("transaction.open.ms", 0) * 1_000_000;
     /** Makes the values of this process differ from those of any other. */
     private static final long RUN = System.currentTimeMillis();
 
@@ -91,7 +93,7 @@ public final class MirrorLoad {
     }
 
     /**
-     * Runs transactions without a pause, and aborts every fifth. Each one writes the same unique value to all
+     * Runs transactions back to back, and aborts every fifth. Each one writes the same unique value to all
      * partitions, with its outcome as the key.
      */
     private static void writeTransfers(String codec) {
@@ -107,6 +109,7 @@ public final class MirrorLoad {
                         producer.send(new ProducerRecord<>("transfers", partition, commits ? "commit" : "abort", value));
                     }
                     producer.flush();
+                    LockSupport.parkNanos(TRANSACTION_OPEN_NS);
                     if (commits) {
                         producer.commitTransaction();
                     } else {

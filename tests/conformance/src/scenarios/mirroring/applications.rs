@@ -57,6 +57,10 @@ impl Load {
             Some(&external_tools::java_peer(&jars)?),
             FAST_STARTUP_FLAGS,
         );
+        // Only the failovers of larger clusters need transactions at full speed, to catch their markers in flight.
+        if cluster.configs.len() == 1 {
+            command.arg("-Dtransaction.open.ms=50");
+        }
         command
             .args(["-Xmx256m", "MirrorLoad", &cluster.cli.address])
             .arg(data.with_extension("streams"));
