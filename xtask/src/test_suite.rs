@@ -17,6 +17,9 @@ const PROPTEST_SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
 /// The seed of the property tests, unless the environment sets another. Plain `cargo test` uses a random one.
 const PROPTEST_SEED: &str = "44";
 
+/// Lets Python save its bytecode. Many container images forbid that, and each start then compiles the clients again.
+const WITH_PYTHON_BYTECODE: [&str; 3] = ["env", "-u", "PYTHONDONTWRITEBYTECODE"];
+
 /// Runs all tests, or the kind that `args` name. The remaining arguments select tests by name.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let steps = StepRunner::new(root);
@@ -81,11 +84,10 @@ pub(crate) fn run_all(steps: &StepRunner<'_>, background_checks: &(dyn Fn() + Sy
         ));
     }
     let claims = claims_dir.display().to_string();
+    let harness = builds::executable("conformance");
     let run_clients = |name| {
-        steps.run_tests(
-            name,
-            &[&builds::executable("conformance"), "--share", &claims],
-        )
+        let command = [harness.as_str(), "--share", claims.as_str()];
+        steps.run_tests(name, &[&WITH_PYTHON_BYTECODE[..], &command[..]].concat())
     };
 
     steps.run_in_parallel(&[
