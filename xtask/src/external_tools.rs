@@ -42,7 +42,7 @@ fn fetch_debian_packages() -> Result<(), TestError> {
     external_tools::ensure_kerberos_packages()?;
     external_tools::debian_binary("jq", "--version")?;
     external_tools::debian_binary("strace", "--version")?;
-    external_tools::debian_binary("chromium", "--version")?;
+    external_tools::ensure_chromium()?;
     external_tools::debian_binary("valgrind", "--version").map(drop)
 }
 

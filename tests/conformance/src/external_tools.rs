@@ -44,6 +44,12 @@ pub fn psql_binary() -> Result<PathBuf, TestError> {
     binary_from_package("postgresql-client", "psql", "--version")
 }
 
+/// Ensures that Chromium's headless shell is installed. It has the same engine as the full browser, but spends no CPU
+/// time on a user interface.
+pub fn ensure_chromium() -> Result<(), TestError> {
+    debian_binary("chromium-headless-shell", "--version").map(drop)
+}
+
 /// Ensures that `ip` and `iptables` are installed, for creating and partitioning network namespaces.
 pub fn ensure_network_tools() -> Result<(), TestError> {
     binary_from_package("iproute2", "ip", "-Version")?;

@@ -35,8 +35,8 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Polls `check` until it returns a value. Fails with the message from `otherwise` at the deadline.
 pub fn poll_until<T>(
@@ -44,17 +44,20 @@ pub fn poll_until<T>(
     otherwise: impl FnOnce() -> String,
     mut check: impl FnMut() -> Result<Option<T>, TestError>,
 ) -> Result<T, TestError> {
-    let until = now() + deadline;
+    let started = now();
     loop {
         if let Some(found) = check()? {
             return Ok(found);
         }
-        if now() >= until {
+
+        let waited = now() - started;
+        if waited >= deadline {
             return fail(format!("{} after {deadline:?}", otherwise()));
         }
-        // Pause between polls to free the CPU core, which the awaited process may need. No test depends on the length
-        // of this pause.
-        std::thread::park_timeout(POLL_INTERVAL);
+
+        // Many checks start a process, so a long wait must poll less often. It then ends at most an eighth later. No
+        // test depends on the length of this pause.
+        std::thread::park_timeout((waited / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
 

@@ -14,7 +14,7 @@ const PHONE = { width: 390, height: 844 };
 const { THALWEG_CONSOLE_SCREENSHOTS: screenshotDir, THALWEG_CONSOLE_ASSETS: assetDir } = process.env;
 const axeSource = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--disable-gpu"] });
+const browser = await chromium.launch({ executablePath: "/usr/bin/chromium-headless-shell", args: ["--disable-gpu"] });
 export const context = await browser.newContext({ viewport: DESKTOP, colorScheme: "light", reducedMotion: "reduce", ignoreHTTPSErrors: true });
 context.setDefaultTimeout(DEADLINE);
 if (assetDir) await context.route("**/assets/**", (route) => route.fulfill({ path: `${assetDir}/${route.request().url().split("/assets/")[1]}` }));

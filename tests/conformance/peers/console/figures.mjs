@@ -329,7 +329,7 @@ async function many(browser) {
   await node.stop();
 }
 
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+const browser = await chromium.launch({ executablePath: "/usr/bin/chromium-headless-shell", args: ["--no-sandbox"] });
 const parts = { page: firstPage, memory, list: lists, search: searches, beside: producerLatency, many };
 try {
   for (const [name, part] of Object.entries(parts)) if (!selectedParts.length || selectedParts.includes(name)) await part(browser);

@@ -3,7 +3,7 @@
 import { chromium } from "playwright-core";
 
 const [base, ...groups] = process.argv.slice(2);
-const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+const browser = await chromium.launch({ executablePath: "/usr/bin/chromium-headless-shell", args: ["--no-sandbox"] });
 const page = await browser.newPage();
 for (const group of groups) {
   await page.goto(`${base}/groups/${group}`);

@@ -6,7 +6,7 @@ use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, single_node_command};
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, run};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use conformance::table_peer::TablePeer;
 use conformance::wire;
 use serde_json::Value;
@@ -147,7 +147,7 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
             "Apache Kafka computes lag by subtracting offsets".to_owned(),
         ));
     }
-    external_tools::debian_binary("chromium", "--version")?;
+    external_tools::ensure_chromium()?;
     let (exe, script) = (
         thalweg_binary(context)?,
         external_tools::browser_script("lags.mjs")?,
@@ -208,10 +208,11 @@ pub(super) fn all_tools_report_correct_lag(context: &ScenarioContext<'_>) -> Res
                 .sum::<u64>(),
         )
     };
-    let until = now() + CLIENT_DEADLINE;
-    while described("compacted")? != 2 {
-        ensure(now() < until, || "the log is not compacted".to_owned())?;
-    }
+    poll_until(
+        CLIENT_DEADLINE,
+        || "the log is not compacted".to_owned(),
+        || Ok((described("compacted")? == 2).then_some(())),
+    )?;
     let (_, text) = super::metrics::http_get(&metrics, "/metrics")?;
     let mut browser = Command::new("node");
     browser

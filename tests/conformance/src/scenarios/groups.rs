@@ -9,7 +9,7 @@ use crate::members::{
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig, Node};
-use conformance::process::now;
+use conformance::process::{CLIENT_DEADLINE, now, poll_until};
 
 const TOPIC: &str = "load";
 const PARTITION_COUNT: usize = 6;
@@ -303,13 +303,11 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
             .try_for_each(|member| member.leave(context))?;
         let last = &group.members[kill_count - 1];
         let group_id = group.name.as_str();
-        let committed = || committed_offsets(context, &node.address, group_id);
-        let until = now() + conformance::process::CLIENT_DEADLINE;
-        while committed()? != ends {
-            ensure(now() < until, || {
-                format!("{group_id} did not commit the end offsets {ends:?}")
-            })?;
-        }
+        poll_until(
+            CLIENT_DEADLINE,
+            || format!("{group_id} did not commit the end offsets {ends:?}"),
+            || Ok((committed_offsets(context, &node.address, group_id)? == ends).then_some(())),
+        )?;
         last.leave(context)?;
         let (again, confirmed) = group.check_consumption(&ends)?;
         ensure(

@@ -9,7 +9,7 @@ use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::java::JvmProcess;
 use conformance::node::{BrokerKind, LaunchConfig};
-use conformance::process::{CLIENT_DEADLINE, now};
+use conformance::process::{CLIENT_DEADLINE, poll_until};
 use conformance::wire;
 
 /// Verifies all records, and returns the state that both brokers must report identically: topics with partitions and
@@ -239,13 +239,18 @@ fn await_metadata_segment_deleted(
     plan: &LaunchConfig,
 ) -> Result<(), TestError> {
     let node = plan.start(context)?;
-    let (mut stream, until) = (wire::connect(&node.address)?, now() + CLIENT_DEADLINE);
-    while plan.data.join(FIRST_METADATA_SEGMENT).exists() {
-        ensure(now() < until, || {
-            "the metadata log still starts at offset 0".to_owned()
-        })?;
-        wire::is_leader(&mut stream, "rich-none", 0)?;
-    }
+    let mut stream = wire::connect(&node.address)?;
+
+    poll_until(
+        CLIENT_DEADLINE,
+        || "the metadata log still starts at offset 0".to_owned(),
+        || {
+            wire::is_leader(&mut stream, "rich-none", 0)?;
+            let is_deleted = !plan.data.join(FIRST_METADATA_SEGMENT).exists();
+            Ok(is_deleted.then_some(()))
+        },
+    )?;
+
     node.stop()
 }
 

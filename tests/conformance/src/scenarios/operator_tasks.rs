@@ -4,7 +4,7 @@ use super::cli_commands::{Cli, ensure_contains, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, Node};
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, now, run, run_unchecked};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, Signal, poll_until, run, run_unchecked};
 use conformance::wire;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -141,12 +141,14 @@ pub(super) fn demo_records_survive_retention(
             &["produce", "witness"],
             &write_one_line_file(context, "old at once")?,
         )?;
-        let until = now() + CLIENT_DEADLINE;
-        while !cli.run_for_stdout(&["consume", "witness"])?.is_empty() {
-            ensure(now() < until, || {
-                "an expired record was not deleted".to_owned()
-            })?;
-        }
+        poll_until(
+            CLIENT_DEADLINE,
+            || "an expired record was not deleted".to_owned(),
+            || {
+                let records = cli.run_for_stdout(&["consume", "witness"])?;
+                Ok(records.is_empty().then_some(()))
+            },
+        )?;
     }
     let left = cli.run_for_stdout(&["consume", "rides"])?.lines().count();
     ensure(left == 5000, || {

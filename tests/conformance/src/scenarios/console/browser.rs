@@ -20,7 +20,7 @@ impl Browser {
         script: &str,
         args: &[&str],
     ) -> Result<Browser, TestError> {
-        external_tools::debian_binary("chromium", "--version")?;
+        external_tools::ensure_chromium()?;
         let mut command = Command::new("node");
         command
             .arg(external_tools::browser_script(script)?)
