@@ -128,6 +128,8 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<bool, TestError> {
+    volume::enter_own_mount_namespace()?;
+
     if let Some(minutes) = options.soak_minutes {
         let duration = Duration::from_secs(minutes.saturating_mul(60));
         let timeout = duration.saturating_add(runner::SCENARIO_DEADLINE);

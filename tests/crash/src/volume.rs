@@ -6,10 +6,42 @@
 use crate::native_helpers;
 use conformance::error::{ErrorContext, TestError};
 use conformance::process::{CLIENT_DEADLINE, run};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const FILLER_FILE: &str = "filler";
+
+/// The environment variable that is set once the harness has its own mount namespace.
+const OWN_NAMESPACE_VARIABLE: &str = "THALWEG_CRASH_MOUNT_NAMESPACE";
+
+/// Restarts the harness in a mount namespace of its own. Returns only if it already has one, or may not create one.
+///
+/// A container that starts on this machine copies all mounts that it can see. Its copy would keep a volume mounted
+/// after a power loss, and the remounted volume would still fail every read.
+pub fn enter_own_mount_namespace() -> Result<(), TestError> {
+    if std::env::var_os(OWN_NAMESPACE_VARIABLE).is_some() {
+        return Ok(());
+    }
+
+    // Mounting requires the same privilege, so the scenarios that need a volume report why they are skipped.
+    let probe = run(
+        Command::new("unshare").args(["--mount", "true"]),
+        CLIENT_DEADLINE,
+    );
+    if probe.is_err() {
+        return Ok(());
+    }
+
+    let harness = std::env::current_exe().context("the harness's path")?;
+    let error = Command::new("unshare")
+        .arg("--mount")
+        .arg(harness)
+        .args(std::env::args_os().skip(1))
+        .env(OWN_NAMESPACE_VARIABLE, "1")
+        .exec();
+    Err(error).context("unshare")
+}
 
 /// The effect of a power loss on the ext4 journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
