@@ -173,7 +173,7 @@ function members(data) {
     label: "Members",
     rows: data.members,
     id: (member) => member.id,
-    empty: emptyState({ icon: "Users", title: "No active members", text: "No consumer has joined this group. Consumers that assign themselves partitions are not members." }),
+    empty: emptyState({ icon: "Users", title: "No active members", text: "No consumer is in this group now. Consumers that assign themselves partitions are not members." }),
     columns: [
       { name: "Client ID", render: client },
       { name: "Host", kind: "wide", render: (member) => member.host },
