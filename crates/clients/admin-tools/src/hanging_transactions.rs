@@ -1,21 +1,24 @@
-//! Finds hanging transactions (KIP-664), without mistaking those that the user may not describe for them.
+//! Finds hanging transactions (KIP-664), without mistaking healthy ones for them.
 //!
-//! ListTransactions silently omits the IDs that the user may not describe, so a transaction's absence proves something
-//! only if no ID is hidden. Its age proves nothing: producers choose their timestamps, and a two-phase commit (KIP-939)
-//! never times out.
+//! ListTransactions silently omits the IDs that the user may not describe, and those whose coordinator is offline or
+//! moving. A transaction's absence therefore proves something only if neither applies to any ID. Its age proves
+//! nothing: producers choose their timestamps, and a two-phase commit (KIP-939) never times out.
 
 use client::acl::{Acl, AclFilter, PatternType, ResourceType};
-use client::{Admin, Error, HangingTransaction};
+use client::{Admin, Error, HangingTransaction, PartitionMetadata};
 use std::collections::BTreeSet;
 use types::ErrorCode;
+
+/// The topic whose partitions' leaders are the transaction coordinators.
+const TRANSACTION_TOPIC: &str = "__transaction_state";
 
 /// Returns the hanging transactions in `partitions` whose last write was before `before_ms` (milliseconds since the
 /// Unix epoch).
 ///
 /// # Errors
-/// If a transaction appears to hang, returns TRANSACTIONAL_ID_AUTHORIZATION_FAILED unless the user may describe every
-/// transactional ID, and CLUSTER_AUTHORIZATION_FAILED unless the user may list the ACLs that prove it. Also fails if a
-/// leader or coordinator does not respond.
+/// Fails if a leader or coordinator does not respond. If a transaction appears to hang, also returns:
+/// - an authorization error, unless the user may describe the cluster, `__transaction_state` and all transactional IDs;
+/// - COORDINATOR_NOT_AVAILABLE, if a transaction coordinator is offline or moves during the search.
 pub async fn find_hanging_transactions(
     admin: &Admin,
     partitions: &[(String, i32)],
@@ -29,6 +32,7 @@ pub async fn find_hanging_transactions(
     }
 
     check_may_describe_all(admin).await?;
+    let coordinators_before = describe_coordinators(admin).await?;
 
     // During the first search, a suspect may have completed, or been hidden by an ACL that has since been deleted.
     let mut hanging = admin
@@ -36,7 +40,52 @@ pub async fn find_hanging_transactions(
         .await?;
     hanging.retain(|transaction| suspects.contains(transaction));
 
+    let coordinators_after = describe_coordinators(admin).await?;
+    check_coordinators_stable(&coordinators_before, &coordinators_after)?;
+
     Ok(hanging)
+}
+
+/// Returns the partitions of `__transaction_state`, or none if the cluster has not created that topic.
+async fn describe_coordinators(admin: &Admin) -> Result<Vec<PartitionMetadata>, Error> {
+    let error = match admin.describe_topic(TRANSACTION_TOPIC).await {
+        Ok(topic) => return Ok(topic.partitions),
+        Err(error) => error,
+    };
+
+    match error.code() {
+        Some(ErrorCode::UnknownTopicOrPartition) => Ok(Vec::new()),
+        Some(code @ ErrorCode::TopicAuthorizationFailed) => {
+            let permission = format!("DESCRIBE on the topic {TRANSACTION_TOPIC}");
+            Err(missing_permission(code, &permission))
+        }
+        _ => Err(error),
+    }
+}
+
+/// Fails unless every partition of `__transaction_state` had one leader throughout the search.
+fn check_coordinators_stable(
+    before: &[PartitionMetadata],
+    after: &[PartitionMetadata],
+) -> Result<(), Error> {
+    for (index, partition) in after.iter().enumerate() {
+        let has_leader = partition.leader >= 0;
+        let has_same_leader = before.get(index).is_some_and(|earlier| {
+            earlier.leader == partition.leader && earlier.leader_epoch == partition.leader_epoch
+        });
+
+        if !has_leader || !has_same_leader {
+            return Err(Error::Broker {
+                context: "cannot tell hanging transactions from healthy ones".to_owned(),
+                code: ErrorCode::CoordinatorNotAvailable,
+                message: Some(format!(
+                    "{TRANSACTION_TOPIC}-{} has no stable leader: try again when the cluster is healthy",
+                    partition.partition
+                )),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Fails unless the user may describe every possible transactional ID.
@@ -120,8 +169,35 @@ fn unnamed_id_with_prefix(prefix: &str, acls: &[Acl]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::representative_ids;
+    use super::{check_coordinators_stable, representative_ids};
+    use client::PartitionMetadata;
     use client::acl::{Acl, Operation, PatternType, Permission, ResourceType};
+
+    fn coordinator(leader: i32, leader_epoch: i32) -> [PartitionMetadata; 1] {
+        [PartitionMetadata {
+            partition: 0,
+            leader,
+            leader_epoch,
+            replicas: vec![1, 2],
+            isr: vec![1, 2],
+            offline: Vec::new(),
+        }]
+    }
+
+    #[test]
+    fn search_counts_only_if_every_coordinator_stayed_online() {
+        let online = coordinator(1, 5);
+        let offline = coordinator(-1, 6);
+        let moved_and_returned = coordinator(1, 7);
+
+        assert!(check_coordinators_stable(&online, &online).is_ok());
+        assert!(check_coordinators_stable(&[], &[]).is_ok());
+
+        assert!(check_coordinators_stable(&offline, &offline).is_err());
+        assert!(check_coordinators_stable(&offline, &moved_and_returned).is_err());
+        assert!(check_coordinators_stable(&online, &moved_and_returned).is_err());
+        assert!(check_coordinators_stable(&[], &online).is_err());
+    }
 
     fn acl(pattern: PatternType, name: &str) -> Acl {
         Acl {
