@@ -330,7 +330,13 @@ async function acls() {
   await queryRow("MINE").getByRole("button", { name: "Pause" }).waitFor();
   await queryRow("RIDES_COPY").waitFor();
   ensure(await queryRow("RIDES_COPY").getByRole("button").count() === 0, "another user's query should have no action");
-  ensure(await queryRow("SALARIES_COPY").count() === 0, "the ACLs should apply to queries");
+
+  // The server must refuse the action too.
+  const foreignId = await queryRow("RIDES_COPY").getByRole("link", { name: /_RIDES_COPY_/ }).textContent();
+  const pause = { headers: { "X-Thalweg-Console": "1" }, data: { statement: `PAUSE \`${foreignId}\`` } };
+  const refusal = await (await page.request.post(`http://${settings.console}/api/sql`, pause)).text();
+  ensure(/ALTER/i.test(refusal), `pausing another user's query should need ALTER: ${refusal}`);
+  ensure(await queryRow("SALARIES_COPY").count() === 0 && !shell("SHOW QUERIES").includes("PAUSED"), "the ACLs should apply to queries");
 
   await click("Log out");
   await logIn("admin", "a:dmin");
