@@ -246,7 +246,8 @@ impl Admin {
     /// since the Unix epoch).
     ///
     /// Coordinators omit the transactional IDs that you may not describe, so their healthy transactions appear to hang.
-    /// Abort the results only if you have DESCRIBE on all transactional IDs.
+    /// So do those of a coordinator that is offline or moving. Abort the results only if you have DESCRIBE on all
+    /// transactional IDs, and every partition of `__transaction_state` kept its leader during the call.
     ///
     /// # Errors
     /// Fails if a leader or coordinator does not respond.
