@@ -3,7 +3,6 @@
 
 mod acl_roles;
 mod group_lag;
-mod hanging_transactions;
 mod health;
 mod mirror_json;
 pub mod offset_reset;
@@ -15,7 +14,6 @@ mod topic_limits;
 
 pub use acl_roles::{ACL_ROLES, AclRole};
 pub use group_lag::{offset_lag, partition_owners};
-pub use hanging_transactions::find_hanging_transactions;
 pub use health::{
     ClusterHealth, HealthFinding, HealthProblem, HealthSeverity, check_health,
     check_health_with_mirrors,

@@ -7,6 +7,7 @@ mod broker_status;
 mod cluster;
 mod configs;
 mod groups;
+mod hanging_transactions;
 mod mirrors;
 mod reassignment;
 pub(crate) mod streams_reset;
@@ -28,11 +29,12 @@ pub use groups::{
     NextRecord, OffsetWithOrigin, ShareOffset, TopicPartition,
 };
 pub(crate) use groups::{OffsetToCommit, group_by_topic};
+pub use hanging_transactions::HangingTransaction;
 pub use mirrors::MirrorChange;
 pub use reassignment::{ElectionOutcome, PartitionFailure, Reassignment};
 pub use tokens::DelegationToken;
 pub use topics::{CreatedTopic, NewTopic};
-pub use transactions::{HangingTransaction, ListedTransaction, TransactionDescription};
+pub use transactions::{ListedTransaction, TransactionDescription};
 
 /// Sends admin requests through a client.
 ///

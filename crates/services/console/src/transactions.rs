@@ -6,7 +6,6 @@ use crate::json_fields::as_i32;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, JsonInteger, json_integer, ok_json_response};
 use crate::timestamps::now_ms;
-use admin_tools::find_hanging_transactions;
 use authorizer::Operation;
 use client::{HangingTransaction, ListedTransaction, TransactionDescription};
 use serde::Serialize;
@@ -192,8 +191,10 @@ pub(crate) async fn list_hanging(Caller { ctx, .. }: Caller, query: Query) -> Ha
         }
     }
 
-    let hanging =
-        find_hanging_transactions(&ctx.admin, &partitions, now_ms() - i64::from(idle_ms)).await?;
+    let hanging = ctx
+        .admin
+        .find_hanging_transactions(&partitions, now_ms() - i64::from(idle_ms))
+        .await?;
     Ok(ok_json_response(&HangingList {
         hanging: hanging.iter().map(hanging_view).collect(),
         checked: partitions.len(),
@@ -225,8 +226,10 @@ pub(crate) async fn abort_hanging(
     }
 
     // `i64::MAX` disables the filter on idle time, because the user has already chosen the transaction.
-    let candidates =
-        find_hanging_transactions(&ctx.admin, &[(topic.to_owned(), partition)], i64::MAX).await?;
+    let candidates = ctx
+        .admin
+        .find_hanging_transactions(&[(topic.to_owned(), partition)], i64::MAX)
+        .await?;
     let hanging = candidates.iter().find(|candidate| {
         json_integer(candidate.producer.transaction_start_offset) == *first_offset
     });

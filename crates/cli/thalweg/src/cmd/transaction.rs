@@ -323,8 +323,9 @@ async fn find_hanging_transactions(
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let partitions = partitions_to_search(admin, topic).await?;
-    let transactions =
-        admin_tools::find_hanging_transactions(admin, &partitions, now_ms() - idle_ms).await?;
+    let transactions = admin
+        .find_hanging_transactions(&partitions, now_ms() - idle_ms)
+        .await?;
 
     if abort {
         for transaction in &transactions {

@@ -1,23 +1,16 @@
-//! Transaction admin requests (KIP-664): list and describe transactions, and find and abort hanging ones. A hanging
-//! transaction is open in a partition but unknown to any coordinator, and blocks `read_committed` consumers forever.
+//! Transaction admin requests (KIP-664): list, describe and terminate transactions.
 
-use super::{Admin, ProducerDescription};
+use super::Admin;
 use crate::client::PoolId;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
 use channel::Channel;
-use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
-use protocol::messages::describe_producers_response::PartitionResponse;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::describe_transactions_response::TransactionState;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
-use protocol::messages::write_txn_markers_request::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
-};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use std::collections::BTreeMap;
 
 /// An entry in a transaction listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,17 +42,6 @@ pub struct TransactionDescription {
     pub started_ms: i64,
     /// The partitions of the open transaction.
     pub partitions: Vec<(String, i32)>,
-}
-
-/// A transaction that is open in a partition but unknown to any coordinator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HangingTransaction {
-    /// The topic.
-    pub topic: String,
-    /// The partition.
-    pub partition: i32,
-    /// The producer that left the transaction open.
-    pub producer: ProducerDescription,
 }
 
 impl Admin {
@@ -178,208 +160,6 @@ impl Admin {
         };
         self.client.with_retries(&context, attempt).await
     }
-
-    /// Returns the partitions for which their leaders report no open transaction, with one request per leader.
-    async fn partitions_without_transactions(
-        &self,
-        partitions: &[(String, i32)],
-    ) -> BTreeSet<(String, i32)> {
-        let metadata = self.client.metadata();
-        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-        for (topic, partition) in partitions {
-            let Some(topic_metadata) = metadata.topics.get(topic) else {
-                continue;
-            };
-            let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-            let Some(partition_metadata) = topic_metadata.partitions.get(index) else {
-                continue;
-            };
-
-            if let Some(leader) = partition_metadata.known_leader() {
-                let topics = by_leader.entry(leader).or_default();
-                topics.entry(topic).or_default().push(*partition);
-            }
-        }
-
-        let mut idle = BTreeSet::new();
-        for (leader, topics) in by_leader {
-            // The caller describes each partition that is not returned on its own, and so retries or reports an error.
-            if let Ok(partitions) = self.idle_partitions_of_leader(leader, topics).await {
-                idle.extend(partitions);
-            }
-        }
-        idle
-    }
-
-    /// Returns those of a leader's partitions that have no open transaction, with one request and no retries.
-    async fn idle_partitions_of_leader(
-        &self,
-        leader: i32,
-        topics: BTreeMap<&str, Vec<i32>>,
-    ) -> Result<Vec<(String, i32)>, Error> {
-        let mut request = DescribeProducersRequest::default();
-        for (name, partition_indexes) in topics {
-            request.topics.push(TopicRequest {
-                name: Cow::Borrowed(name),
-                partition_indexes,
-                ..TopicRequest::default()
-            });
-        }
-
-        let channel = self.client.channel(PoolId::SHARED, leader).await?;
-        let frame = self.client.send(&channel, &request).await?;
-        let response = frame.decode()?;
-
-        let mut idle = Vec::new();
-        for topic in &response.topics {
-            for partition in &topic.partitions {
-                if partition.error_code == 0 && !has_open_transaction(partition) {
-                    idle.push((topic.name.to_string(), partition.partition_index));
-                }
-            }
-        }
-        Ok(idle)
-    }
-
-    /// Finds hanging transactions in the given partitions. A transaction is hanging if it is still open in the
-    /// partition, no coordinator has it open, and its producer has written nothing since `before_ms` (milliseconds
-    /// since the Unix epoch).
-    ///
-    /// Coordinators omit the transactional IDs that you may not describe, so their healthy transactions appear to hang.
-    /// So do those of a coordinator that is offline or moving. Abort the results only if you have DESCRIBE on all
-    /// transactional IDs, and every partition of `__transaction_state` kept its leader during the call.
-    ///
-    /// # Errors
-    /// Fails if a leader or coordinator does not respond.
-    pub async fn find_hanging_transactions(
-        &self,
-        partitions: &[(String, i32)],
-        before_ms: i64,
-    ) -> Result<Vec<HangingTransaction>, Error> {
-        let suspects = self
-            .find_inactive_transactions(partitions, before_ms)
-            .await?;
-        if suspects.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let transactions = self.list_transactions(&[]).await?;
-
-        let mut hanging = Vec::new();
-        for suspect in suspects {
-            let producer_id = suspect.producer.producer_id;
-            let is_open_at_coordinator = match transactions
-                .iter()
-                .find(|listed| listed.producer_id == producer_id)
-            {
-                Some(listed) => self.is_in_open_transaction(&listed.id, &suspect).await?,
-                None => false,
-            };
-
-            if !is_open_at_coordinator {
-                hanging.push(suspect);
-            }
-        }
-        Ok(hanging)
-    }
-
-    /// Returns the open transactions of `partitions` whose producers have written nothing since `before_ms`.
-    async fn find_inactive_transactions(
-        &self,
-        partitions: &[(String, i32)],
-        before_ms: i64,
-    ) -> Result<Vec<HangingTransaction>, Error> {
-        let idle = self.partitions_without_transactions(partitions).await;
-
-        let mut inactive = Vec::new();
-        for key in partitions {
-            if idle.contains(key) {
-                continue;
-            }
-
-            let (topic, partition) = key;
-            for producer in self.describe_producers(topic, *partition).await? {
-                let is_open = producer.transaction_start_offset >= 0;
-                if is_open && producer.last_timestamp_ms < before_ms {
-                    inactive.push(HangingTransaction {
-                        topic: topic.clone(),
-                        partition: *partition,
-                        producer,
-                    });
-                }
-            }
-        }
-        Ok(inactive)
-    }
-
-    /// Returns whether `suspect` is part of the transaction that the coordinator has open for transactional ID `id`.
-    async fn is_in_open_transaction(
-        &self,
-        id: &str,
-        suspect: &HangingTransaction,
-    ) -> Result<bool, Error> {
-        let transaction = match self.describe_transaction(id).await {
-            Ok(transaction) => transaction,
-            Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
-                return Ok(false);
-            }
-            Err(error) => return Err(error),
-        };
-
-        let is_same_producer = transaction.producer_id == suspect.producer.producer_id;
-        let partition = (suspect.topic.clone(), suspect.partition);
-        Ok(is_same_producer && transaction.partitions.contains(&partition))
-    }
-
-    /// Aborts a transaction in one partition by writing the marker directly, bypassing the coordinator.
-    ///
-    /// # Errors
-    /// Fails if the leader rejects the marker. The error is INVALID_PRODUCER_EPOCH if the producer has written with a
-    /// newer epoch.
-    pub async fn abort_in_partition(&self, hanging: &HangingTransaction) -> Result<(), Error> {
-        let HangingTransaction {
-            topic,
-            partition,
-            producer,
-        } = hanging;
-        let context = format!(
-            "cannot abort the transaction of producer {} in {topic}-{partition}",
-            producer.producer_id
-        );
-
-        let marker = WritableTxnMarker {
-            producer_id: producer.producer_id,
-            producer_epoch: i16::try_from(producer.producer_epoch).unwrap_or(i16::MAX),
-            transaction_result: false,
-            topics: vec![WritableTxnMarkerTopic {
-                name: Cow::Borrowed(topic),
-                partition_indexes: vec![*partition],
-                ..WritableTxnMarkerTopic::default()
-            }],
-            // The coordinator epoch is -1 if this producer has never had a transaction marker written to the partition.
-            // Send 0 in that case.
-            coordinator_epoch: producer.coordinator_epoch.max(0),
-            ..WritableTxnMarker::default()
-        };
-        let request = WriteTxnMarkersRequest {
-            markers: vec![marker],
-            ..WriteTxnMarkersRequest::default()
-        };
-
-        let send = async |channel| {
-            let frame = self.client.send(&channel, &request).await?;
-            let response = frame.decode()?;
-
-            let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-            let result = topics.flat_map(|topic| &topic.partitions).next();
-            let result = result.ok_or_else(|| Error::empty_response(&context))?;
-            Error::check_error_code(&*context, result.error_code, None)
-        };
-
-        self.client
-            .send_to_leader(&context, topic, *partition, send)
-            .await
-    }
 }
 
 fn transaction_description(
@@ -402,9 +182,4 @@ fn transaction_description(
         timeout_ms: state.transaction_timeout_ms,
         started_ms: state.transaction_start_time_ms,
     }
-}
-
-fn has_open_transaction(partition: &PartitionResponse<'_>) -> bool {
-    let mut producers = partition.active_producers.iter();
-    producers.any(|producer| producer.current_txn_start_offset >= 0)
 }

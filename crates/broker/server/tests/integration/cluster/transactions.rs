@@ -3,7 +3,6 @@
 
 use super::nodes::{Cluster, SINGLE_NODE_CONFIGS, parse_record_values, wait_until};
 use crate::cluster::{WAIT_TIMEOUT, connect_client, create_topic, produce, read_partition_values};
-use admin_tools::find_hanging_transactions;
 use authorizer::{Acl, Operation, PatternType, Permission, ResourceType};
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer,
@@ -395,7 +394,7 @@ async fn transaction_that_the_user_may_not_describe_is_not_reported_as_hanging()
     produce(&producer, "t", 0..1).await;
 
     let partitions = [("t".to_owned(), 0)];
-    let hanging = find_hanging_transactions(&admin, &partitions, i64::MAX).await;
+    let hanging = admin.find_hanging_transactions(&partitions, i64::MAX).await;
     assert!(hanging.unwrap().is_empty());
 
     // This ACL hides the producer's ID, but leaves most others visible.
@@ -414,7 +413,8 @@ async fn transaction_that_the_user_may_not_describe_is_not_reported_as_hanging()
     })
     .await;
 
-    let denied = find_hanging_transactions(&admin, &partitions, i64::MAX)
+    let denied = admin
+        .find_hanging_transactions(&partitions, i64::MAX)
         .await
         .unwrap_err();
     assert_eq!(
