@@ -287,15 +287,18 @@ async fn delete(admin: &Admin, groups: &[String]) -> Result<(), Failure> {
                 "GroupIdNotFoundException: The group id does not exist."
             }
             Some(ErrorCode::NonEmptyGroup) => "GroupNotEmptyException: The group is not empty.",
-            _ => return Err(error.into()),
+            _ => {
+                print_deleted_groups(&deleted)?;
+                return Err(error.into());
+            }
         };
         failures.push(format!(
             "* Group '{name}' could not be deleted due to: org.apache.kafka.common.errors.{exception}"
         ));
     }
 
-    let deleted = deleted.join(", ");
     if failures.is_empty() {
+        let deleted = deleted.join(", ");
         return print_line(format_args!(
             "Deletion of requested consumer groups ({deleted}) was successful."
         ));
@@ -303,12 +306,19 @@ async fn delete(admin: &Admin, groups: &[String]) -> Result<(), Failure> {
 
     print_line("\nError: Deletion of some consumer groups failed:")?;
     print_line(failures.join("\n"))?;
-    if !deleted.is_empty() {
-        print_line(format_args!(
-            "\nThese consumer groups were deleted successfully: {deleted}"
-        ))?;
+    print_deleted_groups(&deleted)
+}
+
+/// Prints the quoted names of the groups that a partly failed `--delete` has deleted, if there are any.
+fn print_deleted_groups(deleted: &[String]) -> Result<(), Failure> {
+    if deleted.is_empty() {
+        return Ok(());
     }
-    Ok(())
+
+    let deleted = deleted.join(", ");
+    print_line(format_args!(
+        "\nThese consumer groups were deleted successfully: {deleted}"
+    ))
 }
 
 async fn reset(admin: &Admin, groups: &[String], args: &ConsumerGroupsArgs) -> Result<(), Failure> {
