@@ -8,8 +8,10 @@ use super::value::Value;
 use crate::memory_budget::{MemoryBudget, VALUE_BYTES};
 use crate::parsing::ValidationError;
 
-/// A decoder may read one value per input byte, plus this many additional values. The limit is needed because some
-/// values, such as nulls, take zero bytes, so a tiny input could declare any number of them.
+/// A decoder may read this many values that take zero bytes, such as nulls, plus one for each other value that it has
+/// read. Without a limit, a tiny input could declare any number of them.
+///
+/// The limit counts values instead of bytes, because an array has many encodings of different lengths.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;
 
 pub(super) fn decode(schema: &Schema, bytes: &[u8]) -> Result<Value, ValidationError> {
@@ -28,7 +30,7 @@ pub(super) fn decode_node(
     let mut decoder = Decoder {
         schema,
         remaining: bytes,
-        remaining_value_budget: bytes.len() + EMPTY_VALUES_MAX,
+        empty_values_left: EMPTY_VALUES_MAX,
         memory,
     };
     let value = decoder.read_value(node, 0)?;
@@ -44,15 +46,39 @@ pub(super) fn decode_node(
 struct Decoder<'a> {
     schema: &'a Schema,
     remaining: &'a [u8],
-    remaining_value_budget: usize,
+    empty_values_left: usize,
     memory: MemoryBudget,
 }
 
 impl<'a> Decoder<'a> {
     /// Reads one value of the type `node`, which is nested `depth` levels deep.
     fn read_value(&mut self, node: &TypeNode, depth: usize) -> Result<Value, ValidationError> {
-        self.charge_value(depth)?;
+        if depth > MAX_DEPTH {
+            return Err(ValidationError(format!(
+                "values are nested more than {MAX_DEPTH} levels deep"
+            )));
+        }
+        self.memory.reserve(VALUE_BYTES)?;
 
+        let bytes_before = self.remaining.len();
+        let value = self.read_contents(node, depth)?;
+
+        let is_empty = self.remaining.len() == bytes_before;
+        if !is_empty {
+            self.empty_values_left += 1;
+        } else if self.empty_values_left > 0 {
+            self.empty_values_left -= 1;
+        } else {
+            return Err(ValidationError(
+                "the data has too many values that take zero bytes, such as nulls".to_owned(),
+            ));
+        }
+
+        Ok(value)
+    }
+
+    /// Reads a value for [`Self::read_value`], which counts it against the limits.
+    fn read_contents(&mut self, node: &TypeNode, depth: usize) -> Result<Value, ValidationError> {
         Ok(match &node.kind {
             TypeKind::Null => Value::Null,
             TypeKind::Boolean => Value::Boolean(self.read_boolean()?),
@@ -86,23 +112,6 @@ impl<'a> Decoder<'a> {
             }
             TypeKind::Named(name_index) => self.read_named(*name_index, depth)?,
         })
-    }
-
-    /// Counts one more value against the limits on depth, value count and memory.
-    fn charge_value(&mut self, depth: usize) -> Result<(), ValidationError> {
-        if depth > MAX_DEPTH {
-            return Err(ValidationError(format!(
-                "values are nested more than {MAX_DEPTH} levels deep"
-            )));
-        }
-        if self.remaining_value_budget == 0 {
-            return Err(ValidationError(
-                "the data has too many values that take zero bytes, such as nulls".to_owned(),
-            ));
-        }
-
-        self.remaining_value_budget -= 1;
-        self.memory.reserve(VALUE_BYTES)
     }
 
     fn read_named(&mut self, name_index: usize, depth: usize) -> Result<Value, ValidationError> {

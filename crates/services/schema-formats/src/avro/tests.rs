@@ -318,3 +318,34 @@ fn data_that_expands_beyond_memory_limit_is_rejected() {
         .expect_err("the data should be rejected");
     assert!(error.to_string().contains("MiB of memory"), "{error}");
 }
+
+/// The encoding of a block count of 70,000, which exceeds the allowance for values that take zero bytes.
+const COUNT_70_000: [u8; 3] = [0xe0, 0xc5, 0x08];
+
+#[test]
+fn long_array_decodes_if_each_item_takes_a_byte() {
+    let optional = json!(["null", "double"]);
+    let record = json!({"type": "record", "name": "R", "fields": [{"name": "a", "type": "int"}]});
+    let bytes = [&COUNT_70_000[..], &vec![0; 70_000], &[0]].concat();
+
+    for items in [optional, record] {
+        let schema = schema(&json!({"type": "array", "items": items}));
+
+        let decoded = schema.decode(&bytes).unwrap();
+
+        assert!(matches!(decoded, Value::Array(values) if values.len() == 70_000));
+    }
+}
+
+#[test]
+fn limit_on_nulls_does_not_depend_on_the_number_of_blocks() {
+    let schema = schema(&json!({"type": "array", "items": "null"}));
+    let one_block = [&COUNT_70_000[..], &[0]].concat();
+    let blocks_of_ten = [vec![20; 7_000], vec![0]].concat();
+
+    for bytes in [one_block, blocks_of_ten] {
+        let error = schema.decode(&bytes).map(drop).unwrap_err();
+
+        assert!(error.0.contains("take zero bytes"), "{error}");
+    }
+}
