@@ -43,12 +43,25 @@ class Session:
 
     @contextmanager
     def attempt(self, step: str) -> Iterator[None]:
-        """Reports a failure of the enclosed step, and lets the run continue with the next one."""
+        """Reports a failure of the enclosed step, and lets the run continue unless it was interrupted."""
         try:
             yield
-        except Exception:
+        except Exception as error:
+            # Ctrl-C also stops the nodes, so the step's cleanup can fail and hide the interrupt.
+            if follows_interrupt(error):
+                raise KeyboardInterrupt from error
+
             print(f"{step} FAILED\n{traceback.format_exc()}", flush=True)
             self.failures.append(step)
+
+
+def follows_interrupt(error: BaseException) -> bool:
+    """Returns whether `error` was raised while a KeyboardInterrupt was being handled."""
+    earlier = error.__context__
+    while earlier is not None and not isinstance(earlier, KeyboardInterrupt):
+        earlier = earlier.__context__
+
+    return earlier is not None
 
 
 def print_round(case: str, system: str, values: Round) -> None:
