@@ -68,8 +68,8 @@ They **cannot** show:
 - **Warm-up.** Kafka's JVMs first run the same workloads, for 120 s unless the command sets `--warm-up`, and stay up for
   all cases. Each case lists Kafka's CPU usage by round, so that you can see whether it was still falling.
 - **Order.** A cluster keeps its memory from earlier cases of the same command.
-- **Build.** Without `--binary`, the command measures the executable that the packages contain. The results of commit
-  3f4431569 name that executable as `BINARY`. Earlier results name a `release` build, without link-time optimization."""
+- **Build.** Without `--binary`, the command measures the executable that the packages contain. In the published
+  results, `BINARY` is that executable too."""
 
 
 def labels(results: Results, case: str) -> dict[str, str]:
