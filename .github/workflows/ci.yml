@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 90
     # The tests install Debian packages and mount loop devices, so they run as root in a privileged container.
     container:
-      image: rust:1.95.0-trixie
+      image: rust:1.100.1-trixie
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

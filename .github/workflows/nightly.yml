@@ -13,7 +13,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
-    container: rust:1.95.0-trixie
+    container: rust:1.100.1-trixie
     outputs:
       parts: ${{ steps.parts.outputs.names }}
     steps:
@@ -45,7 +45,7 @@ jobs:
         part: ${{ fromJSON(needs.build.outputs.parts) }}
     # The tests install Debian packages and mount loop devices, so they run as root in a privileged container.
     container:
-      image: rust:1.95.0-trixie
+      image: rust:1.100.1-trixie
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 240
     # Installing the Debian package needs a machine of its own, which only a privileged container can start.
     container:
-      image: rust:1.95.0-trixie
+      image: rust:1.100.1-trixie
       options: --privileged --init
     env:
       THALWEG_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
@@ -56,7 +56,7 @@ jobs:
           - name: soak
             command: cargo xtask nightly soak --minutes 60 --executables target/shipped
     container:
-      image: rust:1.95.0-trixie
+      image: rust:1.100.1-trixie
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
@@ -130,7 +130,7 @@ jobs:
 
       - uses: actions/setup-node@v4
         with:
-          node-version: 24
+          node-version: 26
       - name: Publish the npm packages, those with an executable first
         run: |
           for suffix in -linux-x64 -linux-arm64 ""; do

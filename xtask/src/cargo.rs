@@ -3,7 +3,7 @@
 use crate::steps::StepRunner;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The length of the hexadecimal hash with which Cargo tells the builds of one crate apart.
 const UNIT_HASH_LENGTH: usize = 16;
@@ -70,23 +70,13 @@ impl BuildReport {
     }
 }
 
-/// Returns the hash in a path such as `deps/libbytes-HASH.rlib` or `build/ring-HASH/out`.
+/// Returns the hash in a path such as `build/bytes/HASH/out/libbytes-HASH.rlib` or `build/ring/HASH/out`.
 fn unit_hash_of_path(path: &str) -> Option<String> {
-    let mut names = Path::new(path)
-        .iter()
-        .rev()
-        .filter_map(|name| name.to_str());
-    names.find_map(unit_hash).map(str::to_owned)
-}
+    let is_hash = |name: &&str| {
+        name.len() == UNIT_HASH_LENGTH && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
 
-/// Returns the hash in a file name such as `libbytes-HASH.rlib` or `ring-HASH`.
-pub(crate) fn unit_hash(file_name: &str) -> Option<&str> {
-    let stem = file_name.split('.').next()?;
-    let (_, hash) = stem.rsplit_once('-')?;
-
-    let is_hash =
-        hash.len() == UNIT_HASH_LENGTH && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_hash.then_some(hash)
+    path.rsplit('/').find(is_hash).map(str::to_owned)
 }
 
 #[cfg(test)]
@@ -97,9 +87,9 @@ mod tests {
     #[test]
     fn only_third_party_units_are_collected() {
         let messages = [
-            json!({"package_id": "registry+r#bytes@1", "filenames": ["/t/deps/libbytes-000000000000000a.rlib"]}),
-            json!({"package_id": "registry+r#ring@1", "out_dir": "/t/build/ring-000000000000000b/out"}),
-            json!({"package_id": "path+file:///r#ours@1", "filenames": ["/t/deps/libours-000000000000000c.rlib"]}),
+            json!({"package_id": "registry+r#bytes@1", "filenames": ["/t/build/bytes/000000000000000a/out/lib.rlib"]}),
+            json!({"package_id": "registry+r#ring@1", "out_dir": "/t/build/ring/000000000000000b/out"}),
+            json!({"package_id": "path+file:///r#ours@1", "filenames": ["/t/build/ours/000000000000000c/out/lib.rlib"]}),
         ];
 
         let mut report = BuildReport::default();
@@ -116,7 +106,7 @@ mod tests {
     #[test]
     fn unit_tests_do_not_replace_the_executable_of_the_same_name() {
         let mut report = BuildReport::default();
-        for (path, is_test) in [("/t/node", false), ("/t/deps/node-1", true)] {
+        for (path, is_test) in [("/t/node", false), ("/t/build/node/1/out/node-1", true)] {
             let target = json!({"name": "node", "kind": ["bin"]});
             let message =
                 json!({"target": target, "profile": {"test": is_test}, "executable": path});

@@ -8,8 +8,8 @@
 //! - An archive from another C toolchain, or with a wrong checksum, is not used.
 //! - A failure to save or restore the archive only costs time.
 
+use crate::process;
 use crate::steps::StepRunner;
-use crate::{cargo, process};
 use conformance::external_tools::cache::user_cache_dir;
 use conformance::harness::target_dir;
 use serde_json::{Value, json};
@@ -19,11 +19,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The directory in the user's cache. The suffix is the version of the layout.
-const CACHE_DIR: &str = "crates-v1";
-const FINGERPRINT_DIR: &str = ".fingerprint";
-/// The directories of a Cargo profile that hold the files of its units. Fingerprints come last, so that Cargo never
-/// trusts a file whose extraction was interrupted.
-const UNIT_DIRS: [&str; 3] = ["deps", "build", FINGERPRINT_DIR];
+const CACHE_DIR: &str = "crates-v2";
+/// The directory of a Cargo profile that holds its units.
+const BUILD_DIR: &str = "build";
+/// The file of a Cargo profile that Cargo locks while it uses those units.
+const BUILD_LOCK_FILE: &str = ".cargo-build-lock";
+/// The directory of a unit from which Cargo decides whether the unit is up to date.
+const FINGERPRINT_DIR: &str = "fingerprint";
 /// The file that marks a profile directory as past its first test build. From then on, it is not restored.
 const MARKER_FILE: &str = "thalweg-cache-consulted";
 
@@ -102,7 +104,7 @@ impl CrateCache {
 
         // Crates that were compiled here, such as those of xtask, may not link with the restored builds of their
         // dependencies. Without a fingerprint, Cargo compiles them again.
-        let _cargo_lock = lock(profile_dir, ".cargo-lock")?;
+        let _cargo_lock = lock(profile_dir, BUILD_LOCK_FILE)?;
         remove_fingerprints(profile_dir)?;
 
         let archive = self.archive.display().to_string();
@@ -139,7 +141,7 @@ impl CrateCache {
             return Ok(());
         }
 
-        let _cargo_lock = lock(profile_dir, ".cargo-lock")?;
+        let _cargo_lock = lock(profile_dir, BUILD_LOCK_FILE)?;
         let list = profile_dir.join("thalweg-cached-files");
         fs::write(&list, unit_files(profile_dir, units)?.join("\n"))?;
 
@@ -203,30 +205,60 @@ fn lock(dir: &Path, name: &str) -> io::Result<File> {
 }
 
 fn remove_fingerprints(profile_dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(profile_dir.join(FINGERPRINT_DIR)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
-}
-
-/// Returns the files and directories of `units`, relative to `profile_dir`.
-fn unit_files(profile_dir: &Path, units: &BTreeSet<String>) -> io::Result<Vec<String>> {
-    let mut files = Vec::new();
-    for dir in UNIT_DIRS {
-        for entry in fs::read_dir(profile_dir.join(dir))? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            if cargo::unit_hash(&name).is_some_and(|hash| units.contains(hash)) {
-                files.push(format!("{dir}/{name}"));
-            }
+    for unit_dir in unit_dirs(profile_dir)? {
+        let fingerprint = unit_dir.join(FINGERPRINT_DIR);
+        if fingerprint.exists() {
+            fs::remove_dir_all(fingerprint)?;
         }
     }
 
-    Ok(files)
+    Ok(())
+}
+
+/// Returns the files and directories of `units`, relative to `profile_dir`. Fingerprints come last, so that Cargo never
+/// trusts a file whose extraction was interrupted.
+fn unit_files(profile_dir: &Path, units: &BTreeSet<String>) -> io::Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for unit_dir in unit_dirs(profile_dir)? {
+        let hash = unit_dir.file_name().unwrap_or_default().to_string_lossy();
+        if units.contains(&*hash) {
+            paths.extend(list_dir(&unit_dir)?);
+        }
+    }
+
+    paths.sort_by_key(|path| path.ends_with(FINGERPRINT_DIR));
+
+    let relative = |path: &PathBuf| {
+        let path = path
+            .strip_prefix(profile_dir)
+            .expect("units should be in the profile");
+        path.display().to_string()
+    };
+    Ok(paths.iter().map(relative).collect())
+}
+
+/// Returns the directory of every unit that Cargo has built: `build/PACKAGE/HASH`.
+fn unit_dirs(profile_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let build_dir = profile_dir.join(BUILD_DIR);
+    if !build_dir.exists() {
+        return Ok(Vec::new());
+    }
+
+    let mut dirs = Vec::new();
+    for package_dir in list_dir(&build_dir)? {
+        dirs.extend(list_dir(&package_dir)?);
+    }
+
+    Ok(dirs)
+}
+
+fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CrateCache, UNIT_DIRS};
+    use super::{CrateCache, FINGERPRINT_DIR};
     use crate::steps::StepRunner;
     use std::collections::BTreeSet;
     use std::fs;
@@ -234,13 +266,14 @@ mod tests {
     use std::path::Path;
     use test_util::TempDir;
 
-    const THIRD_PARTY: &str = "bytes-000000000000000a";
-    const OURS: &str = "thalweg-000000000000000b";
+    const THIRD_PARTY: &str = "build/bytes/000000000000000a";
+    const OURS: &str = "build/thalweg/000000000000000b";
 
     fn compile(profile_dir: &Path, unit: &str) {
-        for dir in UNIT_DIRS {
-            fs::create_dir_all(profile_dir.join(dir)).unwrap();
-            fs::write(profile_dir.join(dir).join(unit), "compiled").unwrap();
+        for name in [FINGERPRINT_DIR, "out"] {
+            let dir = profile_dir.join(unit).join(name);
+            fs::create_dir_all(&dir).unwrap();
+            fs::write(dir.join("lib"), "compiled").unwrap();
         }
     }
 
@@ -270,13 +303,13 @@ mod tests {
         restore(&dir, "gcc 12").unwrap();
 
         let modified = |clone: &str| {
-            fs::metadata(dir.join(clone).join("deps").join(THIRD_PARTY))
+            fs::metadata(dir.join(clone).join(THIRD_PARTY).join("out/lib"))
                 .unwrap()
                 .modified()
                 .unwrap()
         };
         assert_eq!(modified("first"), modified("second"));
-        assert!(!dir.join("second/deps").join(OURS).exists());
+        assert!(!dir.join("second").join(OURS).exists());
     }
 
     #[test]
@@ -287,7 +320,7 @@ mod tests {
 
         restore(&dir, "gcc 12").unwrap();
 
-        assert!(!dir.join("second/.fingerprint").join(OURS).exists());
+        assert!(!dir.join("second").join(OURS).join(FINGERPRINT_DIR).exists());
     }
 
     #[test]
@@ -303,7 +336,7 @@ mod tests {
     fn damaged_archive_is_not_restored_and_is_replaced() {
         let dir = TempDir::new("crate-cache-damage");
         save(&dir);
-        let archive = dir.join("crates-v1/crates.tar");
+        let archive = dir.join("crates-v2/crates.tar");
         let damaged = fs::read_to_string(&archive)
             .unwrap()
             .replace("compiled", "damaged!");

@@ -102,19 +102,20 @@ pub fn parse_api_versions(
     ensure(got == Some(correlation_id), || {
         format!("correlation ID {got:?}, expected {correlation_id}")
     })?;
-    let short: Vec<i16> = frame[4..]
-        .chunks_exact(2)
-        .map(|pair| i16::from_be_bytes([pair[0], pair[1]]))
-        .collect();
+
+    let (pairs, _) = frame[4..].as_chunks();
+    let short: Vec<i16> = pairs.iter().copied().map(i16::from_be_bytes).collect();
     let (Some(&error), Some(&count)) = (short.first(), short.get(2)) else {
         return fail(format!(
             "the ApiVersions response has only {} bytes",
             frame.len()
         ));
     };
-    let rows: Vec<_> = short[3..]
-        .chunks_exact(3)
-        .map(|row| (row[0], row[1], row[2]))
+
+    let (triples, _) = short[3..].as_chunks();
+    let rows: Vec<_> = triples
+        .iter()
+        .map(|&[key, min, max]| (key, min, max))
         .collect();
     ensure(
         rows.len() == usize::try_from(count).unwrap_or(usize::MAX),

@@ -106,7 +106,6 @@ pub fn announce_ready(format: OutputFormat, address: impl Display) -> Result<(),
 }
 
 /// Prints a failure, and returns the exit status for `outcome`.
-#[must_use]
 pub fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
     telemetry::flush_logs();
     match outcome {

@@ -10,8 +10,7 @@ pub(crate) fn hash128(data: &[u8]) -> [u8; 16] {
     let mut h1 = SEED;
     let mut h2 = SEED;
 
-    let blocks = data.chunks_exact(16);
-    let tail = blocks.remainder();
+    let (blocks, tail) = data.as_chunks::<16>();
     for block in blocks {
         let (k1, k2) = split_block(block);
         h1 = (h1 ^ mix_k1(k1))

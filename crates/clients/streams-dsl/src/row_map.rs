@@ -154,7 +154,7 @@ impl RowMap {
     fn live_keys(&self) -> BTreeSet<Bytes> {
         self.iter()
             .filter(|(_, value)| value.is_some())
-            .map(|(key, _)| Bytes::from_slice(key))
+            .map(|(key, _)| Bytes::from(key))
             .collect()
     }
 
@@ -252,7 +252,7 @@ fn update_sorted_keys(
     is_live: bool,
 ) {
     if is_live && !was_live {
-        sorted_keys.insert(Bytes::from_slice(key));
+        sorted_keys.insert(Bytes::from(key));
     } else if was_live && !is_live {
         sorted_keys.remove(key);
     }
@@ -283,7 +283,7 @@ fn try_overwrite_value(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>)
 
 /// A key or value held in memory. Most are short enough to be stored inline, which avoids a pointer dereference per
 /// comparison during a search.
-pub type Bytes = smallvec::SmallVec<[u8; 32]>;
+pub type Bytes = smallvec::SmallVec<u8, 32>;
 
 #[cfg(test)]
 mod tests {

@@ -66,8 +66,7 @@ impl MemoryStore {
         let old_value = match value {
             Some(value) => {
                 self.memory_bytes += row_memory_bytes(key, value);
-                self.rows
-                    .insert(Bytes::from_slice(key), Bytes::from_slice(value))
+                self.rows.insert(Bytes::from(key), Bytes::from(value))
             }
             None => self.rows.remove(key),
         };

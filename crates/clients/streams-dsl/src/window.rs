@@ -306,8 +306,8 @@ pub(crate) fn split_windowed_key<const N: usize>(
     let (key, times) = bytes.split_at(key_length);
 
     let mut numbers = [0; N];
-    for (number, time) in numbers.iter_mut().zip(times.chunks_exact(8)) {
-        *number = i64::from_be_bytes(time.try_into().expect("each chunk should be 8 bytes"));
+    for (number, time) in numbers.iter_mut().zip(times.as_chunks().0) {
+        *number = i64::from_be_bytes(*time);
     }
     Ok((key, numbers))
 }

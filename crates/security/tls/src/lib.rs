@@ -85,18 +85,15 @@ impl<C> ReloadableTlsConfig<C> {
         settings: TlsSettings,
         build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
     ) -> Result<Self, ConfigError> {
-        let file_states;
-        let snapshot;
-        if settings.files.is_empty() {
+        let (file_states, snapshot) = if settings.files.is_empty() {
             let provided = provided_files(&settings);
             // Record the states before reading the files, so that a change in between triggers a reload.
-            file_states = read_file_states(&settings, &provided);
-            snapshot = settings.snapshot(&provided);
+            let file_states = read_file_states(&settings, &provided);
+            (file_states, settings.snapshot(&provided))
         } else {
             // With no states recorded, the first reload treats the files on disk as replacements.
-            file_states = Vec::new();
-            snapshot = settings.snapshot(&settings.files);
-        }
+            (Vec::new(), settings.snapshot(&settings.files))
+        };
 
         Ok(Self {
             config: ArcSwap::from_pointee(build_config(&snapshot)?),

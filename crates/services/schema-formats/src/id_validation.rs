@@ -10,7 +10,6 @@ use record::RecordView;
 pub type SchemaIdValidator = Box<dyn FnMut(&RecordView<'_>) -> Option<String>>;
 
 /// Creates a validator for a topic whose keys, values or both must reference a schema.
-#[must_use]
 pub fn schema_id_validator(
     state: RegistryState,
     topic: &str,

@@ -126,7 +126,6 @@ impl Supervisor {
     }
 
     /// Returns a function that reports the current status of the process.
-    #[must_use]
     pub fn status_reporter(&self) -> Box<dyn Fn() -> ServiceStatus + Send + Sync> {
         let shared = Arc::clone(&self.shared);
         Box::new(move || shared.status())

@@ -459,7 +459,7 @@ fn eval_call(
     result_type: &Type,
     scope: EvalScope<'_>,
 ) -> Value {
-    let arguments: SmallVec<[Value; 4]> = arguments
+    let arguments: SmallVec<Value, 4> = arguments
         .iter()
         .map(|argument| argument.eval(scope).into_owned())
         .collect();

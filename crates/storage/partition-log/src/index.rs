@@ -117,7 +117,8 @@ impl TxnEntry {
 
     /// Parses the entries of a file, ignoring an incomplete last entry.
     pub fn parse_all(bytes: &[u8]) -> impl Iterator<Item = TxnEntry> {
-        bytes.chunks_exact(Self::SIZE).map(|entry| TxnEntry {
+        let (entries, _) = bytes.as_chunks::<{ Self::SIZE }>();
+        entries.iter().map(|entry| TxnEntry {
             producer_id: ProducerId(i64_at(entry, 2)),
             first_offset: Offset(i64_at(entry, 10)),
             last_offset: Offset(i64_at(entry, 18)),
@@ -133,7 +134,8 @@ impl OffsetEntry {
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<OffsetEntry> {
-        take_while_ascending(bytes.chunks_exact(Self::SIZE).map(Self::decode))
+        let (entries, _) = bytes.as_chunks::<{ Self::SIZE }>();
+        take_while_ascending(entries.iter().map(|entry| Self::decode(entry)))
     }
 
     /// Returns the batch's position in the `.log` file, or 0 if the entry is corrupt and has a negative position.
@@ -149,7 +151,8 @@ impl TimeEntry {
     /// Parses the entries of a file, ignoring the trailing zeros of a preallocated file.
     #[must_use]
     pub fn parse_all(bytes: &[u8]) -> Vec<TimeEntry> {
-        take_while_ascending(bytes.chunks_exact(Self::SIZE).map(Self::decode))
+        let (entries, _) = bytes.as_chunks::<{ Self::SIZE }>();
+        take_while_ascending(entries.iter().map(|entry| Self::decode(entry)))
     }
 }
 

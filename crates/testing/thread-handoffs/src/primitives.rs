@@ -12,7 +12,7 @@ const LOCKED: &str = "a guard is unlocked only while it is borrowed";
 pub enum PrimitiveBug {
     /// A condition variable releases the lock before it starts to wait.
     UnlockBeforeWait,
-    /// `AtomicUsize::fetch_update` is a load followed by a store.
+    /// `AtomicUsize::try_update` is a load followed by a store.
     NonAtomicUpdate,
 }
 
@@ -132,14 +132,14 @@ pub(crate) mod atomic {
     pub(crate) struct AtomicUsize(shuttle::sync::atomic::AtomicUsize);
 
     impl AtomicUsize {
-        pub(crate) fn fetch_update(
+        pub(crate) fn try_update(
             &self,
             set_order: Ordering,
             fetch_order: Ordering,
             mut update: impl FnMut(usize) -> Option<usize>,
         ) -> Result<usize, usize> {
             if !PrimitiveBug::NonAtomicUpdate.is_enabled() {
-                return self.0.fetch_update(set_order, fetch_order, update);
+                return self.0.try_update(set_order, fetch_order, update);
             }
 
             let before = self.0.load(Ordering::SeqCst);

@@ -29,8 +29,6 @@ enum CodecDeviation {
 #[rustfmt::skip]
 const KNOWN_DEVIATIONS: &[(&str, i16, CodecDeviation)] = &[
     ("InitProducerIdRequest", 6, CodecDeviation::RejectsRequestVersion), // KIP-939: prepared transactions
-    ("OffsetCommitRequest", 10, CodecDeviation::RejectsRequestVersion),  // topic IDs instead of names
-    ("OffsetFetchRequest", 10, CodecDeviation::RejectsRequestVersion),   // topic IDs instead of names
     ("DescribeTopicPartitionsRequest", 0, CodecDeviation::StrictPresenceByte),
     ("DescribeTopicPartitionsResponse", 0, CodecDeviation::StrictPresenceByte),
     ("ConsumerGroupHeartbeatResponse", 0, CodecDeviation::StrictPresenceByte),

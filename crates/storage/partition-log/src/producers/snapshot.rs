@@ -62,7 +62,7 @@ impl ProducerStates {
         }
 
         let mut states = ProducerStates::default();
-        for entry in entries.chunks_exact(ENTRY_BYTES) {
+        for entry in entries.as_chunks::<ENTRY_BYTES>().0 {
             states.load_snapshot_entry(&SnapshotEntry::decode(entry));
         }
         Some(states)

@@ -383,11 +383,9 @@ impl Member {
         generation: i32,
         assignment: &[u8],
     ) {
-        let owned: Vec<i32> = assignment
-            .chunks_exact(4)
-            .filter_map(|four| four.first_chunk::<4>())
-            .map(|four| i32::from_be_bytes(*four))
-            .collect();
+        let (encoded, _) = assignment.as_chunks();
+        let owned: Vec<i32> = encoded.iter().copied().map(i32::from_be_bytes).collect();
+
         cx.model.event_counts.assignments += 1;
         for partition in &owned {
             let found = cx

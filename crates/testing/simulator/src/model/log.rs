@@ -221,7 +221,7 @@ impl LogModel {
         // caught up.
         self.check_bounds(
             floor,
-            Some(high_watermark).filter(|_| !self.is_replicated),
+            (!self.is_replicated).then_some(high_watermark),
             Some(log_start),
         )?;
         for (expected, (offset, value)) in (position..).zip(records) {

@@ -60,11 +60,9 @@ impl WakeupSignal {
     /// Delivers one notification.
     pub fn notify_one(&self) {
         let decrement = |remaining: usize| Some(remaining.saturating_sub(1));
-        let before = self.remaining_notifications.fetch_update(
-            Ordering::AcqRel,
-            Ordering::Acquire,
-            decrement,
-        );
+        let before =
+            self.remaining_notifications
+                .try_update(Ordering::AcqRel, Ordering::Acquire, decrement);
         let is_last = before.is_ok_and(|remaining| remaining <= 1);
         if !is_last {
             return;

@@ -197,7 +197,7 @@ impl DiskStore {
     fn try_claim(&self, bytes: u64) -> bool {
         let subtract = |available: u64| available.checked_sub(bytes);
         self.available_disk_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, subtract)
             .is_ok()
     }
 
@@ -290,8 +290,8 @@ fn encode_row_key(key: &[u8]) -> fjall::Result<Bytes> {
         );
         return Err(std::io::Error::other(reason).into());
     }
-    let mut stored = Bytes::from_slice(&[ROW_KEY_PREFIX]);
-    stored.extend_from_slice(key);
+    let mut stored = Bytes::from([ROW_KEY_PREFIX]);
+    stored.extend(key);
     Ok(stored)
 }
 

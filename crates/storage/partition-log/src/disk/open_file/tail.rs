@@ -99,7 +99,7 @@ impl TailCache {
         let claim = |used: usize| (used + bytes <= self.max_bytes).then_some(used + bytes);
 
         self.used_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, claim)
             .is_ok()
     }
 

@@ -354,7 +354,7 @@ fn truncation_reaches_requested_offset_despite_corrupt_offset_index() {
     let path = Path::new(PARTITION_DIR).join("00000000000000000000.index");
     let mut bytes = disk.read(&path).unwrap().unwrap();
     let last: [u8; 4] = bytes[bytes.len() - 4..].try_into().unwrap();
-    for entry in bytes.chunks_exact_mut(8) {
+    for entry in bytes.as_chunks_mut::<8>().0 {
         entry[4..].copy_from_slice(&last);
     }
     disk.overwrite(&path, &bytes);
