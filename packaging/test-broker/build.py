@@ -57,7 +57,7 @@ def build_wheel(options: argparse.Namespace) -> None:
     files |= {f"{info}/licenses/{path.name}": path.read_bytes() for path in options.license}
     metadata = ["Metadata-Version: 2.4", f"Name: {NAME}", f"Version: {options.version}", f"Summary: {SUMMARY}"]
     metadata += ["License-Expression: Apache-2.0", *(f"License-File: {path.name}" for path in options.license)]
-    metadata += ["Classifier: Framework :: Pytest", "Requires-Python: >=3.9"]
+    metadata += ["Classifier: Framework :: Pytest", "Requires-Python: >=3.14"]
     for name, lines in {
         "METADATA": metadata,
         "WHEEL": ["Wheel-Version: 1.0", "Generator: thalweg", "Root-Is-Purelib: false", f"Tag: {tag}"],
@@ -83,7 +83,7 @@ def build_npm_packages(options: argparse.Namespace) -> None:
     write_npm_package(options, platform, {"package/bin/thalweg": options.executable.read_bytes()}, options.license)
 
     executables = {f"{NAME}-linux-{cpu}": options.version for _, cpu in ARCHITECTURES.values()}
-    main = {"name": NAME, "main": "index.js", "types": "index.d.ts", "engines": {"node": ">=18"}}
+    main = {"name": NAME, "main": "index.js", "types": "index.d.ts", "engines": {"node": ">=26"}}
     main["optionalDependencies"] = executables
     write_npm_package(options, main, read_files(HERE / "npm", "package"), [ROOT / "LICENSE"])
 

@@ -5,37 +5,35 @@ use std::path::Path;
 
 struct Prerequisite {
     name: &'static str,
-    /// Commands that all succeed if the program is installed.
+    /// Commands that all succeed if the program is installed and recent enough.
     probes: &'static [&'static [&'static str]],
-    /// The packages that provide the program on Debian and Ubuntu.
-    packages: &'static str,
 }
+
+const NODE_PROBE: &str = "process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)";
+const PYTHON_PROBE: &str = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 14))";
 
 /// The runtimes of the third-party clients.
 const CLIENT_RUNTIMES: [Prerequisite; 4] = [
     Prerequisite {
-        name: "Java (a JDK, 17 or newer, and Maven)",
-        probes: &[&["javac", "-version"], &["mvn", "-version"]],
-        packages: "default-jdk-headless maven",
+        name: "JDK 25, with Maven",
+        probes: &[&["javac", "--release=25", "-version"], &["mvn", "-version"]],
     },
     Prerequisite {
-        name: "Go (1.21 or newer)",
+        name: "Go 1.27",
+        // An older Go downloads the version in `go.mod`.
         probes: &[&["go", "version"]],
-        packages: "golang-go",
     },
     Prerequisite {
-        name: "Node.js (with npm)",
-        probes: &[&["node", "--version"], &["npm", "--version"]],
-        packages: "nodejs npm",
+        name: "Node.js 26, with npm",
+        probes: &[&["node", "--eval", NODE_PROBE], &["npm", "--version"]],
     },
     Prerequisite {
-        name: "Python (with venv and pip)",
-        probes: &[&["python3", "-c", "import ensurepip, venv"]],
-        packages: "python3-pip python3-venv",
+        name: "Python 3.14, with venv and pip",
+        probes: &[&["python3", "-c", PYTHON_PROBE]],
     },
 ];
 
-/// Reports what is missing, with the command that installs it.
+/// Reports what is missing or too old.
 ///
 /// Without a client's runtime, the tests of that client are skipped. That is an error only in CI.
 pub(crate) fn check(root: &Path) -> Result<(), String> {
@@ -52,7 +50,7 @@ pub(crate) fn check(root: &Path) -> Result<(), String> {
         return Err(report);
     }
 
-    println!("warning: {report}\nThe tests that need them will be skipped.\n");
+    println!("warning: {report}\nThe tests that need them will be skipped or may fail.\n");
     Ok(())
 }
 
@@ -64,11 +62,9 @@ fn describe_missing(succeeds: &dyn Fn(&[&str]) -> bool) -> Option<String> {
     }
 
     let names: Vec<&str> = missing.iter().map(|runtime| runtime.name).collect();
-    let packages: Vec<&str> = missing.iter().map(|runtime| runtime.packages).collect();
     Some(format!(
-        "these programs are not installed: {}. On Debian or Ubuntu, run:\n\n    sudo apt-get install {}\n",
-        names.join("; "),
-        packages.join(" ")
+        "these programs are missing or too old: {}. Install them, and put them on the PATH.",
+        names.join("; ")
     ))
 }
 
@@ -77,12 +73,12 @@ mod tests {
     use super::describe_missing;
 
     #[test]
-    fn missing_runtimes_are_reported_with_one_install_command() {
+    fn missing_runtimes_are_reported_together() {
         assert_eq!(describe_missing(&|_| true), None);
 
         let report = describe_missing(&|probe| !["mvn", "go"].contains(&probe[0])).unwrap();
         assert!(
-            report.contains("apt-get install default-jdk-headless maven golang-go\n"),
+            report.contains(": JDK 25, with Maven; Go 1.27. "),
             "{report}"
         );
     }

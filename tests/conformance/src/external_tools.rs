@@ -491,7 +491,7 @@ fn fetch_maven_jars(pom: &Path, dir: &Path, description: &str) -> Result<(), Tes
         .env("MAVEN_OPTS", format!("{C1_ONLY_JIT_FLAG} {options}"))
         .args(["-q", "-B", "-f"])
         .arg(pom);
-    command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies");
+    command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies");
     command.arg(format!("-DoutputDirectory={}", dir.display()));
     skip_on_error(run(&mut command, FETCH_DEADLINE), description)
 }

@@ -33,7 +33,7 @@ fn compile_if_stale(name: &str) -> Result<PathBuf, TestError> {
     }
     let mut command = Command::new("cc");
     command
-        .args(["-O1", "-Wall", "-o"])
+        .args(["-std=gnu23", "-O1", "-Wall", "-o"])
         .arg(&binary)
         .arg(&source);
     match run(&mut command, CLIENT_DEADLINE) {

@@ -3,6 +3,6 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>thalweg.conformance</groupId><artifactId>debezium</artifactId><version>1</version><packaging>pom</packaging>
   <dependencies>
-    <dependency><groupId>io.debezium</groupId><artifactId>debezium-connector-postgres</artifactId><version>3.7.1.Final</version></dependency>
+    <dependency><groupId>io.debezium</groupId><artifactId>debezium-connector-postgres</artifactId><version>3.8.0.Final</version></dependency>
   </dependencies>
 </project>

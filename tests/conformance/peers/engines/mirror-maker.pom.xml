@@ -1,10 +1,9 @@
-<!-- MirrorMaker 2 and its Connect worker, for `cargo xtask bench mirror`. It is version 4.3.1 because connect-mirror
-     4.4.0 is not on Maven Central. -->
+<!-- MirrorMaker 2 and its Connect worker, for `cargo xtask bench mirror`. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>thalweg.conformance</groupId><artifactId>mirror-maker</artifactId><version>1</version><packaging>pom</packaging>
   <dependencies>
-    <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>4.3.1</version></dependency>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>4.4.0</version></dependency>
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
   </dependencies>
 </project>

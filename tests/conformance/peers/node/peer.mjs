@@ -5,16 +5,7 @@
 //
 // Fetches with explicit offsets, without a consumer group.
 import fs from 'node:fs'
-import zlib from 'node:zlib'
-import { compress, decompress, init } from '@bokuweb/zstd-wasm'
-
-// Node supports zstd only from version 22. The client reads it from node:zlib at load time.
-if (!zlib.zstdCompressSync) {
-  await init()
-  zlib.zstdCompressSync = data => Buffer.from(compress(data))
-  zlib.zstdDecompressSync = data => Buffer.from(decompress(data))
-}
-const { Consumer, Producer, ListOffsetTimestamps } = await import('@platformatic/kafka')
+import { Consumer, Producer, ListOffsetTimestamps } from '@platformatic/kafka'
 
 const [task, address, ...rest] = process.argv.slice(2)
 const common = { clientId: 'conformance-node', bootstrapBrokers: [address], retries: 10, retryDelay: 100 }

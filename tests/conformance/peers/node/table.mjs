@@ -5,17 +5,8 @@
 //
 // Records are fetched with explicit offsets; the client handles joining, heartbeats, commits and everything else. The
 // client's compatible partitioner matches Java's. Its default partitioner does not, and is used to test the harness.
-import zlib from 'node:zlib'
-import { compress, decompress, init } from '@bokuweb/zstd-wasm'
+import { Admin, Consumer, Producer, compatibilityPartitioner, defaultPartitioner, protocolErrors } from '@platformatic/kafka'
 import { optionsOf, say, serve, sha256, shown, unshown, until } from './words.mjs'
-
-// Node supports zstd only from version 22. The client reads it from node:zlib at load time.
-if (!zlib.zstdCompressSync) {
-  await init()
-  zlib.zstdCompressSync = data => Buffer.from(compress(data))
-  zlib.zstdDecompressSync = data => Buffer.from(decompress(data))
-}
-const { Admin, Consumer, Producer, compatibilityPartitioner, defaultPartitioner, protocolErrors } = await import('@platformatic/kafka')
 
 const FIRST_TIME = 1_700_000_000_000n
 const [address, ...settings] = process.argv.slice(2)

@@ -237,13 +237,13 @@ impl GuideRunner<'_> {
             }),
             "js" => self.run_sample_program(
                 kind,
-                external_tools::nodejs_client_script("zstd.mjs"),
-                |zstd| {
+                external_tools::nodejs_client_script("peer.mjs"),
+                |peer| {
                     // Write the script next to the installed npm packages, so that Node.js can find them.
-                    let file = zstd.with_file_name(format!("guide-{}.mjs", std::process::id()));
+                    let file = peer.with_file_name(format!("guide-{}.mjs", std::process::id()));
                     std::fs::write(&file, &text).context(file.display())?;
                     let mut command = Command::new("node");
-                    command.arg("--import").arg(zstd).arg(file);
+                    command.arg(file);
                     Ok(command)
                 },
             ),
