@@ -72,6 +72,10 @@ pub fn flink_home() -> Result<PathBuf, TestError> {
             "--no-compile",
             "--no-deps",
         ]);
+
+        // Flink has no wheel for a later Python. The tests use only its jars and shell scripts.
+        command.arg("--python-version=3.12");
+
         command
             .arg("--requirement")
             .arg(&manifests[0])

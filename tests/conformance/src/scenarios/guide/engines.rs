@@ -74,21 +74,24 @@ pub(crate) const CONNECT_FILE: Example = Example {
     page: PAGES[1],
     section: "Copy a file",
     manifests: &["connect.pom.xml", "connect-file.pom.xml"],
-    install: |sandbox| install_connect(sandbox, "connect-file"),
+    install: |sandbox| install_connect(sandbox, "connect", "connect-file"),
 };
 pub(crate) const DEBEZIUM: Example = Example {
     page: PAGES[1],
     section: "Capture changes with Debezium",
     manifests: &["debezium.pom.xml"],
-    install: |sandbox| install_connect(sandbox, "debezium").and_then(|()| start_postgres(sandbox)),
+    install: |sandbox| {
+        install_connect(sandbox, "connect", "debezium")?;
+        start_postgres(sandbox)
+    },
 };
 pub(crate) const ICEBERG: Example = Example {
     page: PAGES[1],
     section: "Write to an Iceberg table",
-    manifests: &["iceberg.pom.xml", "iceberg.txt"],
+    manifests: &["connect-4.3.pom.xml", "iceberg.pom.xml", "iceberg.txt"],
     install: |sandbox| {
         sandbox.path.insert(0, engines::python_bin_dir("iceberg")?);
-        install_connect(sandbox, "iceberg")
+        install_connect(sandbox, "connect-4.3", "iceberg")
     },
 };
 const EXAMPLES: [Example; 6] = [SPARK, FLINK, CLICKHOUSE, CONNECT_FILE, DEBEZIUM, ICEBERG];
@@ -479,15 +482,15 @@ fn start_clickhouse(sandbox: &mut Sandbox<'_>) -> Result<(), TestError> {
     Ok(())
 }
 
-/// Installs a Connect worker with one plugin. Kafka's scripts are not on Maven Central, so this writes a
-/// `connect-distributed.sh` that starts the same class.
-fn install_connect(sandbox: &mut Sandbox<'_>, plugin: &str) -> Result<(), TestError> {
+/// Installs a Connect worker with one plugin, each from the pom of that name. Kafka's scripts are not on Maven Central,
+/// so this writes a `connect-distributed.sh` that starts the same class.
+fn install_connect(sandbox: &mut Sandbox<'_>, worker: &str, plugin: &str) -> Result<(), TestError> {
     external_tools::debian_binary("jq", "--version")?;
     let script = format!(
         "#!/bin/sh\nexec java -Xmx512m '-Dlog4j2.configurationFile={}' -cp '{}/*' \
          org.apache.kafka.connect.cli.ConnectDistributed \"$@\"\n",
         engines::manifest("log4j2.properties").display(),
-        engines::jars("connect")?.display(),
+        engines::jars(worker)?.display(),
     );
     let name = "bin/connect-distributed.sh";
     sandbox.write_file(name, &script)?;
