@@ -57,8 +57,11 @@ function producer (options) {
   return producers.get(name)
 }
 
-/** Fetches starting at `from`. Returns the record lines and the next offset. */
-async function fetch (consumer, topic, wanted) {
+/**
+ * Fetches from the offset that `wanted` has for each partition, and returns the records. Sets `ends` to the offset after
+ * each partition's last batch, which may be a marker or an aborted batch.
+ */
+async function fetch (consumer, topic, wanted, ends = new Map()) {
   const known = (await consumer.metadata({ topics: [topic] })).topics.get(topic)
   const partitions = [...wanted].map(([partition, fetchOffset]) =>
     ({ partition, currentLeaderEpoch: -1, fetchOffset, lastFetchedEpoch: -1, partitionMaxBytes: 1 << 20 }))
@@ -66,6 +69,9 @@ async function fetch (consumer, topic, wanted) {
   const answer = await consumer.fetch({ node, topics: [{ topicId: known.id, partitions }], maxWaitTime: 50, minBytes: 1, maxBytes: 1 << 22 })
   const found = []
   for (const one of answer.responses.flatMap(response => response.partitions)) {
+    const last = one.records?.at(-1)
+    if (last) ends.set(one.partitionIndex, last.firstOffset + BigInt(last.lastOffsetDelta) + 1n)
+
     // Skip transaction markers, as the client's own stream does.
     for (const batch of (one.records ?? []).filter(batch => (batch.attributes & 32) === 0)) {
       for (const record of batch.records) {
@@ -85,9 +91,9 @@ async function fetch (consumer, topic, wanted) {
 async function stable (topic, partition, count) {
   const found = []
   const consumer = new Consumer({ ...common, groupId: `${topic}-${Date.now()}`, autocommit: false, isolationLevel: 1 })
+  const ends = new Map([[partition, 0n]])
   await until(`${count} committed records`, async () => {
-    const from = found.length > 0 ? found[found.length - 1].offset + 1n : 0n
-    found.push(...await fetch(consumer, topic, new Map([[partition, from]])))
+    found.push(...await fetch(consumer, topic, new Map(ends), ends))
     return found.length >= count
   })
   await consumer.close(true)

@@ -74,8 +74,7 @@ const WRITES: &[Script] = &[
         commands: &["read $t 0 7 9"],
     },
     Script {
-        // The Node.js driver cannot pass a segment that ends with a marker, as the one that the backup has closed does.
-        skipped_by: &["kcat", "node"],
+        skipped_by: &["kcat"],
         commands: &["stable $t 0 6"],
     },
     Script {
