@@ -117,8 +117,28 @@ fn parse_dir(option: &str, value: Option<&str>) -> Result<PathBuf, String> {
     std::path::absolute(dir).map_err(path_error(dir))
 }
 
+/// Checks for the programs that the steps after the compilation need, because that takes half an hour.
+fn check_programs(root: &Path, options: &Options) -> Result<(), String> {
+    let mut required = vec![("/usr/sbin/debootstrap", "debootstrap")];
+    if options.tests_install {
+        required.push(("systemd-nspawn", "systemd-container"));
+    }
+
+    for (program, package) in required {
+        if !process::succeeds(root, &[program, "--version"]) {
+            return Err(format!(
+                "{program} is missing. Install the Debian package {package}"
+            ));
+        }
+    }
+
+    Ok(())
+}
+
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let options = Options::parse(args)?;
+    check_programs(root, &options)?;
+
     let out = options.out.clone().unwrap_or_else(|| root.join(OUT_DIR));
     create_out_dir(&out)?;
 
