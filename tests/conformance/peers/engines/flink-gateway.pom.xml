@@ -4,7 +4,7 @@
   <groupId>thalweg.conformance</groupId><artifactId>gateway</artifactId><version>1</version><packaging>pom</packaging>
   <dependencies>
     <dependency>
-      <groupId>org.apache.flink</groupId><artifactId>flink-sql-gateway</artifactId><version>2.3.0</version>
+      <groupId>org.apache.flink</groupId><artifactId>flink-sql-gateway</artifactId><version>2.4.0</version>
       <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
     </dependency>
   </dependencies>
