@@ -39,6 +39,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    cli_common::allocator::configure();
+
     exit_code(match Args::parse().command {
         Command::Sql(args) => client_command(args.connection.verbose, shell::run(args)),
         Command::SqlServer(args) => server::run_standalone(&args),

@@ -20,6 +20,8 @@ const USAGE_EXIT_CODE: u8 = 2;
 struct UsageHint(String);
 
 fn main() -> ExitCode {
+    cli_common::allocator::configure();
+
     let mut words: Vec<OsString> = std::env::args_os().collect();
     let parsed = match args::Args::parse_server_args(&words) {
         Some(args) => Ok(args),
