@@ -46,7 +46,7 @@ impl ResponseLimit {
 
     /// Adjusts the limit after a response with `bytes` of records. The response took `elapsed`, of which the leader may
     /// have spent up to `max_wait` waiting for records. A slow response lowers the limit to what the link carries in
-    /// [`TARGET_TRANSFER_TIME`], and a fast one doubles it.
+    /// `TARGET_TRANSFER_TIME`, and a fast one doubles it.
     pub fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
         let is_slow = elapsed > max_wait + TARGET_TRANSFER_TIME;
         let is_fast = elapsed <= TARGET_TRANSFER_TIME / 2;

@@ -133,7 +133,7 @@ impl Supervisor {
 }
 
 impl Drop for Supervisor {
-    /// Stops the child with SIGTERM, or with SIGKILL after [`STOP_TIMEOUT`], and joins the supervising thread.
+    /// Stops the child with SIGTERM, or with SIGKILL after `STOP_TIMEOUT`, and joins the supervising thread.
     fn drop(&mut self) {
         let SupervisorShared {
             name,

@@ -12,7 +12,7 @@ use datafusion::arrow::error::ArrowError;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The name of the header. Its value is [`FORMAT_VERSION`], followed by the row in the format of [`crate::rows`].
+/// The name of the header. Its value is a format version, followed by the row in the format of [`crate::rows`].
 pub const EXACT_ROW_HEADER: &str = "thalweg.sql.row";
 
 const FORMAT_VERSION: u8 = 1;

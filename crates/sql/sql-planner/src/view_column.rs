@@ -5,7 +5,7 @@
 pub struct ViewColumn {
     /// The name as PostgreSQL spells it. It need not be unique.
     pub name: String,
-    /// The position in [`Source::fields`] of the column that holds the value in a record.
+    /// The position in [`crate::source::Source::fields`] of the column that holds the value in a record.
     pub field: usize,
     /// The Arrow type, as text.
     pub exact_type: String,

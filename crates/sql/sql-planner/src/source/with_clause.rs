@@ -9,7 +9,7 @@ use crate::types::Type;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The option that stores [`Source::owns_topic`]. Only a stored declaration can have it.
+/// The option that stores [`super::Source::owns_topic`]. Only a stored declaration can have it.
 pub(super) const OWNS_TOPIC: &str = "OWNS_TOPIC";
 
 /// How windows are encoded in a topic's keys.
