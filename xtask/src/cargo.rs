@@ -89,7 +89,7 @@ mod tests {
         let messages = [
             json!({"package_id": "registry+r#bytes@1", "filenames": ["/t/build/bytes/000000000000000a/out/lib.rlib"]}),
             json!({"package_id": "registry+r#ring@1", "out_dir": "/t/build/ring/000000000000000b/out"}),
-            json!({"package_id": "path+file:///r#ours@1", "filenames": ["/t/build/ours/000000000000000c/out/lib.rlib"]}),
+            json!({"package_id": "path+file:///r#ours@1", "filenames": ["/t/build/ours/000000000000000c/out/a.rlib"]}),
         ];
 
         let mut report = BuildReport::default();

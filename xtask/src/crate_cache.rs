@@ -215,8 +215,8 @@ fn remove_fingerprints(profile_dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the files and directories of `units`, relative to `profile_dir`. Fingerprints come last, so that Cargo never
-/// trusts a file whose extraction was interrupted.
+/// Returns the files and directories of `units`, relative to `profile_dir`. Fingerprints come last, so that Cargo
+/// never trusts a file whose extraction was interrupted.
 fn unit_files(profile_dir: &Path, units: &BTreeSet<String>) -> io::Result<Vec<String>> {
     let mut paths = Vec::new();
     for unit_dir in unit_dirs(profile_dir)? {
@@ -226,7 +226,8 @@ fn unit_files(profile_dir: &Path, units: &BTreeSet<String>) -> io::Result<Vec<St
         }
     }
 
-    paths.sort_by_key(|path| path.ends_with(FINGERPRINT_DIR));
+    let is_fingerprint = |path: &PathBuf| path.ends_with(FINGERPRINT_DIR);
+    paths.sort_by_key(is_fingerprint);
 
     let relative = |path: &PathBuf| {
         let path = path

@@ -119,20 +119,25 @@ fn parse_dir(option: &str, value: Option<&str>) -> Result<PathBuf, String> {
 
 /// Checks for the programs that the steps after the compilation need, because that takes half an hour.
 fn check_programs(root: &Path, options: &Options) -> Result<(), String> {
-    let mut required = vec![("/usr/sbin/debootstrap", "debootstrap")];
-    if options.tests_install {
-        required.push(("systemd-nspawn", "systemd-container"));
-    }
+    require_program(root, "/usr/sbin/debootstrap", "debootstrap")?;
 
-    for (program, package) in required {
-        if !process::succeeds(root, &[program, "--version"]) {
-            return Err(format!(
-                "{program} is missing. Install the Debian package {package}"
-            ));
-        }
+    if options.tests_install {
+        require_program(root, "systemd-nspawn", "systemd-container")?;
     }
 
     Ok(())
+}
+
+/// Fails unless `program` runs. The error names the Debian package that provides it.
+fn require_program(root: &Path, program: &str, package: &str) -> Result<(), String> {
+    let is_installed = process::succeeds(root, &[program, "--version"]);
+    if is_installed {
+        return Ok(());
+    }
+
+    Err(format!(
+        "{program} is missing. Install the Debian package {package}"
+    ))
 }
 
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {

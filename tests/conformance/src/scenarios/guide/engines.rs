@@ -482,8 +482,8 @@ fn start_clickhouse(sandbox: &mut Sandbox<'_>) -> Result<(), TestError> {
     Ok(())
 }
 
-/// Installs a Connect worker with one plugin, each from the pom of that name. Kafka's scripts are not on Maven Central,
-/// so this writes a `connect-distributed.sh` that starts the same class.
+/// Installs a Connect worker with one plugin, each from the pom of that name. Kafka's scripts are not on Maven
+/// Central, so this writes a `connect-distributed.sh` that starts the same class.
 fn install_connect(sandbox: &mut Sandbox<'_>, worker: &str, plugin: &str) -> Result<(), TestError> {
     external_tools::debian_binary("jq", "--version")?;
     let script = format!(
