@@ -151,10 +151,14 @@ impl Fetcher {
 }
 
 impl PartitionFetchState {
-    /// Ends a pause that has expired, unless the replication throttle requires a longer one.
+    /// Decides whether a partition may enter the session: it is paused for as long as the replication throttle requires.
+    ///
+    /// The throttle is checked even if there was no pause, because a change to the partition's metadata resets this
+    /// state.
     fn update_pause(&mut self, deps: &ReplicationContext, now: Instant) {
-        let has_expired = self.paused_until.is_some_and(|until| until <= now);
-        if !has_expired {
+        let is_in_session = self.session_position.is_some();
+        let is_still_paused = self.paused_until.is_some_and(|until| until > now);
+        if is_in_session || is_still_paused {
             return;
         }
 
