@@ -103,10 +103,9 @@ async fn check_cluster(admin: &Admin, purpose: Purpose) -> Result<ClusterHealth,
     problems.extend(unfenced_broker_problems(&facts));
 
     if purpose == Purpose::Report {
-        let mut responsive: Vec<i32> = facts.serving.iter().copied().collect();
-        responsive.retain(|broker| !facts.unreachable.contains_key(broker));
+        let registered_brokers = cluster.brokers.len();
         problems
-            .extend(missing_brokers::diagnose(admin, &cluster.brokers, &responsive, &topics).await);
+            .extend(missing_brokers::diagnose(admin, registered_brokers, &facts, &topics).await);
     }
     problems.sort_by(|a, b| a.subject.cmp(&b.subject));
 

@@ -1,8 +1,10 @@
 //! Detects a cluster that has too few brokers for the topics that clients create by using it.
 
+use super::partitions::ClusterFacts;
 use super::problem::{HealthProblem, HealthSeverity};
 use super::queries::QUERY_TIMEOUT;
-use client::{Admin, BrokerNode, ConfigResource, ErrorCode, TopicMetadata};
+use client::{Admin, ConfigResource, ErrorCode, TopicMetadata};
+use std::collections::BTreeSet;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -26,21 +28,27 @@ const TOPIC_DEFAULT: ReplicationDefault = ReplicationDefault {
     consequence: "topics with the default replication factor cannot be created",
 };
 
-/// Reports the replication defaults that exceed the number of `brokers`. Fenced brokers count, because replicas can be
-/// assigned to them. Reports nothing if none of the `responsive` brokers describes its configs to this user.
+/// Reports the replication defaults that exceed the number of brokers to which new replicas can be assigned. That
+/// includes the fenced brokers, but not the cordoned ones. Reports nothing if no broker describes its configs to this
+/// user.
 ///
 /// One broker with a usable value clears a problem, so that a rolling restart that corrects the value can wait for a
 /// healthy cluster after each broker.
 pub(super) async fn diagnose(
     admin: &Admin,
-    brokers: &[(BrokerNode, bool)],
-    responsive: &[i32],
+    registered_brokers: usize,
+    facts: &ClusterFacts,
     topics: &[TopicMetadata],
 ) -> Vec<HealthProblem> {
     let mut unconfirmed = vec![&TOPIC_DEFAULT];
     if !topics.iter().any(|topic| topic.name == OFFSETS_TOPIC) {
         unconfirmed.push(&OFFSETS_DEFAULT);
     }
+
+    let responsive = facts
+        .serving
+        .iter()
+        .filter(|broker| !facts.unreachable.contains_key(broker));
 
     let mut problems = Vec::new();
     for broker in responsive {
@@ -57,7 +65,7 @@ pub(super) async fn diagnose(
         for default in std::mem::take(&mut unconfirmed) {
             let entry = entries.iter().find(|entry| entry.name == default.config);
             let value = entry.and_then(|entry| entry.value.as_deref());
-            if let Some(problem) = default.check(value, brokers.len()) {
+            if let Some(problem) = default.check(value, registered_brokers, &facts.cordoned) {
                 problems.push(problem);
                 unconfirmed.push(default);
             }
@@ -72,22 +80,34 @@ pub(super) async fn diagnose(
 }
 
 impl ReplicationDefault {
-    /// Returns a problem if the config's `value` is a number above `brokers`.
-    fn check(&self, value: Option<&str>, brokers: usize) -> Option<HealthProblem> {
+    /// Returns a problem if the config's `value` is a number above that of the brokers that are not `cordoned`.
+    fn check(
+        &self,
+        value: Option<&str>,
+        registered_brokers: usize,
+        cordoned: &BTreeSet<i32>,
+    ) -> Option<HealthProblem> {
         let replicas: usize = value?.parse().ok()?;
-        if replicas <= brokers {
+        let usable_brokers = registered_brokers - cordoned.len();
+        if replicas <= usable_brokers {
             return None;
         }
 
         let config = self.config;
-        let consequence = self.consequence;
-        Some(HealthProblem::new(
-            self.severity,
-            config,
-            format!("is {replicas}, but the number of brokers is {brokers}: {consequence}"),
-            format!(
-                "add brokers, or set {config}={brokers} in server.properties and restart the nodes"
+        let (cause, fix) = match cordoned.first() {
+            Some(broker) if replicas <= registered_brokers => (
+                format!("the number of brokers that are not cordoned is {usable_brokers}"),
+                format!("add brokers, or remove cordoned.log.dirs from broker {broker}"),
             ),
-        ))
+            Some(_) | None => (
+                format!("the number of brokers is {registered_brokers}"),
+                format!(
+                    "add brokers, or set {config}={registered_brokers} in server.properties and restart the nodes"
+                ),
+            ),
+        };
+
+        let reason = format!("is {replicas}, but {cause}: {}", self.consequence);
+        Some(HealthProblem::new(self.severity, config, reason, fix))
     }
 }

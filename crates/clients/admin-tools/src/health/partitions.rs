@@ -16,6 +16,8 @@ pub(super) type ReplicaStatuses = BTreeMap<String, BTreeMap<i32, Option<ReplicaS
 pub(super) struct ClusterFacts {
     /// The unfenced brokers.
     pub(super) serving: BTreeSet<i32>,
+    /// The unfenced brokers whose log directories are all cordoned.
+    pub(super) cordoned: BTreeSet<i32>,
     /// For each unfenced broker that has responded, the statuses of its out-of-sync and damaged replicas.
     pub(super) statuses: BTreeMap<i32, ReplicaStatuses>,
     /// The unfenced brokers whose status request has failed, each with the error.

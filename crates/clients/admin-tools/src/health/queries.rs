@@ -5,7 +5,7 @@ use super::certificates;
 use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
 use crate::topic_limits::{MAX_TOPICS_PER_REQUEST, topic_limits};
 use client::{
-    Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, PartitionMetadata,
+    Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, ErrorCode, PartitionMetadata,
     TopicMetadata,
 };
 use protocol::custom_tagged_fields::{
@@ -255,6 +255,10 @@ impl ClusterFacts {
         self.slow_dirs
             .extend(report.slow_dirs.into_iter().map(with_broker));
 
+        if report.is_cordoned {
+            self.cordoned.insert(broker);
+        }
+
         self.slow_replicas.insert(broker, report.slow_replicas);
         self.statuses.insert(broker, report.statuses);
     }
@@ -280,6 +284,8 @@ struct BrokerReport {
     statuses: ReplicaStatuses,
     /// The tagged fields of the response, which describe the certificates.
     tags: UnknownTags,
+    /// Whether all of the broker's online log directories are cordoned.
+    is_cordoned: bool,
     full_dirs: Vec<String>,
     stalled_dirs: Vec<String>,
     slow_dirs: Vec<String>,
@@ -314,12 +320,23 @@ async fn query_broker_once(
 
     let mut report = BrokerReport {
         tags: response.unknown_tags.clone(),
+        is_cordoned: is_cordoned(&response.results),
         ..BrokerReport::default()
     };
     for dir in &response.results {
         report.add_log_dir(dir);
     }
     Ok(report)
+}
+
+/// Returns whether a broker with these log directories gets no new replicas because of a cordon (KIP-1066).
+fn is_cordoned(dirs: &[DescribeLogDirsResult<'_>]) -> bool {
+    let has_cordon = dirs.iter().any(|dir| dir.is_cordoned);
+    let has_usable_dir = dirs
+        .iter()
+        .any(|dir| dir.error_code == ErrorCode::None.code() && !dir.is_cordoned);
+
+    has_cordon && !has_usable_dir
 }
 
 impl BrokerReport {

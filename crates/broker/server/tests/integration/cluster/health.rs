@@ -181,4 +181,18 @@ async fn cluster_without_enough_brokers_for_groups_is_unhealthy_but_may_restart(
         .await
         .unwrap();
     assert_eq!(report.problems, []);
+
+    let broker = ConfigResource::Broker(Some(1));
+    set_config(admin.client(), &broker, "cordoned.log.dirs", Some("*"))
+        .await
+        .unwrap();
+
+    wait_until("the cordoned broker no longer counts", async || {
+        let report = admin_tools::check_health_with_mirrors(&admin).await;
+        report.unwrap().problems.iter().any(|problem| {
+            problem.subject == "offsets.topic.replication.factor"
+                && problem.reason.contains("not cordoned is 0")
+        })
+    })
+    .await;
 }
