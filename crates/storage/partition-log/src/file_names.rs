@@ -25,3 +25,21 @@ pub fn parse_file_name(name: &str) -> Option<(Offset, &str)> {
     let base = Offset(digits.parse().ok()?);
     Some((base, suffix))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::parse_file_name;
+    use types::Offset;
+
+    #[test]
+    fn base_offset_must_have_exactly_twenty_digits() {
+        assert_eq!(
+            parse_file_name("00000000000000000007.log.deleted"),
+            Some((Offset(7), "log.deleted"))
+        );
+
+        for name in ["7.log", "+0000000000000000007.log", "00000000000000000007"] {
+            assert_eq!(parse_file_name(name), None, "{name}");
+        }
+    }
+}
