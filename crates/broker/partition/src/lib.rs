@@ -303,10 +303,15 @@ impl PartitionRegistry {
             .collect()
     }
 
-    /// Returns the index of the log directory at `path`, if `log.dirs` lists it.
+    /// Returns the index of the log directory at `path`, if `log.dirs` lists it. Relative paths, here and in `log.dirs`,
+    /// start at the working directory.
     pub fn dir_index_by_path(&self, path: &str) -> Option<usize> {
-        let path = std::path::Path::new(path);
-        (0..self.dirs.len()).find(|&dir| self.is_data_dir[dir] && self.dirs[dir].dir.path() == path)
+        let wanted = std::path::absolute(path).ok()?;
+
+        (0..self.dirs.len()).find(|&dir| {
+            let listed = std::path::absolute(self.dirs[dir].dir.path());
+            self.is_data_dir[dir] && listed.is_ok_and(|listed| listed == wanted)
+        })
     }
 
     /// Returns the partitions in a log directory whose logs are not open, with their checkpointed offsets. New

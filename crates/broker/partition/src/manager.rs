@@ -2,6 +2,7 @@
 
 use crate::ReplicaManager;
 use crate::partition::{Partition, WakeupSignal};
+use metadata::MetadataVersion;
 use network::TimerPool;
 use node_context::broker_config;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -106,13 +107,18 @@ impl ReplicaManager {
     }
 
     /// Returns the IDs of the log directories listed in `cordoned.log.dirs`, in order. They get no new replicas.
+    /// Returns none if the `metadata.version` is too old for cordoning (KIP-1066), because the controller ignores them.
     pub fn cordoned_dirs(&self) -> Vec<Uuid> {
-        let setting = broker_config(
-            &self.context.config,
-            &self.context.quorum.borrow_image(),
-            "cordoned.log.dirs",
-        )
-        .unwrap_or_default();
+        let image = self.context.quorum.borrow_image();
+        let is_supported = image
+            .metadata_version()
+            .is_some_and(MetadataVersion::supports_cordoned_dirs);
+        if !is_supported {
+            return Vec::new();
+        }
+
+        let setting =
+            broker_config(&self.context.config, &image, "cordoned.log.dirs").unwrap_or_default();
         let paths: Vec<&str> = config::list_items(&setting).collect();
         let cordons_all = paths.contains(&"*");
 

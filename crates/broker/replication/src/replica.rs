@@ -416,14 +416,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Returns the in-sync followers that have the record at `offset`. A consumer may read from them instead of this
-    /// leader (KIP-392).
+    /// Returns the in-sync followers whose log contains `offset` or ends there. A consumer may read from them instead of
+    /// this leader (KIP-392).
     pub fn read_replicas(&self, offset: Offset) -> impl Iterator<Item = NodeId> {
         self.followers()
             .iter()
             .filter(move |progress| {
-                let has_record = (progress.log_start..progress.end).contains(&offset);
-                has_record && self.isr_contains(progress.node)
+                let can_serve_offset = (progress.log_start..=progress.end).contains(&offset);
+                can_serve_offset && self.isr_contains(progress.node)
             })
             .map(|progress| progress.node)
     }

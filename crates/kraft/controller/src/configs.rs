@@ -38,6 +38,7 @@ mod operation {
 
 type ConfigValues = BTreeMap<String, String>;
 
+const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const MIN_ISR: &str = topic_keys::MIN_INSYNC_REPLICAS.name();
 const STREAMS_ASSIGNOR: &str = group_keys::STREAMS_ASSIGNOR_NAME.name();
 const STREAMS_STANDBY_REPLICAS: &str = group_keys::STREAMS_NUM_STANDBY_REPLICAS.name();
@@ -443,7 +444,7 @@ impl Controller {
 
     /// Validates the complete new dynamic configs of broker `name`, or the cluster-wide defaults.
     fn check_broker_values(&self, name: &str, values: &ConfigValues) -> Result<(), ApiError> {
-        if name != ALL_BROKERS && self.broker_by_name(name).is_none() {
+        if name != ALL_BROKERS && !self.is_registered_node(name) {
             let reason = format!("Broker '{name}' is not registered.");
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
@@ -455,6 +456,16 @@ impl Controller {
             if is_changed && let Err(error) = config::check_resolved(key, value) {
                 return Err(ApiError::new(ErrorCode::InvalidConfig, error.to_string()));
             }
+        }
+
+        // KIP-1066: an older metadata log cannot record a cordon, so the config would have no effect.
+        let cordon = values.get(CORDONED_LOG_DIRS);
+        let sets_cordon = cordon.is_some() && cordon != before.get(CORDONED_LOG_DIRS);
+        if sets_cordon && !self.metadata_version().supports_cordoned_dirs() {
+            let reason = format!(
+                "{CORDONED_LOG_DIRS} requires metadata.version 4.3-IV0 or later: upgrade it first"
+            );
+            return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
         }
 
         // An eligible leader replica is safe to elect only if the controller and the leaders use the same minimum.
@@ -517,6 +528,15 @@ impl Controller {
         self.check_dynamic_config(broker, key, value.trim())
     }
 
+    /// Returns whether the name of a config resource is the ID of a registered broker or controller.
+    fn is_registered_node(&self, name: &str) -> bool {
+        let Ok(node) = name.parse().map(NodeId) else {
+            return false;
+        };
+
+        self.image.broker(node).is_some() || self.image.controller(node).is_some()
+    }
+
     /// Returns the registered broker whose ID is the name of a config resource.
     fn broker_by_name(&self, name: &str) -> Option<&BrokerRegistration> {
         let id = name.parse().ok()?;
@@ -561,13 +581,17 @@ impl Controller {
         Some((record.into(), 0))
     }
 
-    /// Returns the records needed to enable [`ELIGIBLE_REPLICAS`]: they replace per-broker `min.insync.replicas` with
+    /// Returns the records needed to enable [`ELIGIBLE_REPLICAS`]: they replace per-node `min.insync.replicas` with
     /// one cluster-wide value.
     pub(crate) fn cluster_min_isr_records(&self) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
 
-        for broker in self.image.brokers() {
-            let name = broker.node().to_string();
+        let brokers = self.image.brokers().map(|broker| broker.node().0);
+        let controllers = self.image.controllers().map(|record| record.controller_id);
+        let node_ids: BTreeSet<i32> = brokers.chain(controllers).collect();
+
+        for node_id in node_ids {
+            let name = node_id.to_string();
             if self.has_dynamic_min_isr(&name) {
                 records.push(config_record(BROKER_RESOURCE_TYPE, &name, MIN_ISR, None));
             }

@@ -494,8 +494,7 @@ impl Controller {
         let mut response = DeleteTopicsResponse::default();
 
         for (reference, topic) in self.resolve_references(&references) {
-            let deletable = topic.and_then(|topic| {
-                self.check_deletion(topic, version)?;
+            let deletable = self.check_deletion(topic, version).and_then(|topic| {
                 spend(topic.partition_count())?;
                 Ok(topic)
             });
@@ -563,8 +562,13 @@ impl Controller {
         repeated
     }
 
-    /// Checks that a request of API version `version` may delete `topic`.
-    fn check_deletion(&self, topic: &TopicImage, version: i16) -> Result<(), ApiError> {
+    /// Returns the topic that a lookup has found, if a request of API version `version` may delete it. As in Kafka,
+    /// disabled deletion is reported even if the lookup has failed.
+    fn check_deletion<'t>(
+        &self,
+        lookup: Result<&'t TopicImage, ApiError>,
+        version: i16,
+    ) -> Result<&'t TopicImage, ApiError> {
         if !self.settings.delete_topic_enable {
             let code = if version < 3 {
                 ErrorCode::InvalidRequest
@@ -574,10 +578,12 @@ impl Controller {
             return Err(ApiError::new(code, "Topic deletion is disabled."));
         }
 
-        match InternalTopic::by_name(topic.name()) {
-            Some(internal) => internal.check_deletion(),
-            None => Ok(()),
+        let topic = lookup?;
+        if let Some(internal) = InternalTopic::by_name(topic.name()) {
+            internal.check_deletion()?;
         }
+
+        Ok(topic)
     }
 
     /// Finds a topic by either its name or its ID. A zero ID counts as absent.

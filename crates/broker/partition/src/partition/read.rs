@@ -830,7 +830,7 @@ impl Partition {
         Ok(bytes)
     }
 
-    /// Returns the in-sync followers that have the record at `offset`.
+    /// Returns the in-sync followers whose log contains `offset` or ends there.
     pub fn followers_with_offset(&self, offset: Offset) -> Vec<NodeId> {
         self.lock().replica.read_replicas(offset).collect()
     }

@@ -304,18 +304,18 @@ fn follower_high_watermark_is_capped_at_its_log_end() {
     );
 }
 
-/// A consumer may read from a follower only if that follower is in sync and has the record (KIP-392).
+/// A consumer may read from a follower only if that follower is in sync and has reached the offset (KIP-392).
 #[test]
-fn read_replica_must_be_in_sync_and_have_the_record() {
+fn read_replica_must_be_in_sync_and_have_reached_the_offset() {
     let mut replica = leader_replica(&[1, 2]);
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(9));
     }
     assert_eq!(
-        replica.read_replicas(Offset(8)).collect::<Vec<_>>(),
+        replica.read_replicas(Offset(9)).collect::<Vec<_>>(),
         [NodeId(2)]
     );
-    assert_eq!(replica.read_replicas(Offset(9)).count(), 0);
+    assert_eq!(replica.read_replicas(Offset(10)).count(), 0);
     assert_eq!(replica.max_follower_lag(), 1);
     replica.on_follower_log_start(NodeId(2), Offset(5));
     assert_eq!(

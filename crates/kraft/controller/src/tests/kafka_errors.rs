@@ -44,6 +44,76 @@ fn set_config(
     }
 }
 
+/// Returns the result of setting a config of the node with the ID `node`.
+fn set_node_config(
+    rig: &ControllerFixture,
+    node: &'static str,
+    key: &'static str,
+    value: &'static str,
+) -> ErrorCode {
+    let request = set_config(BROKER_RESOURCE_TYPE, node, key, value);
+    let decision = rig.controller.incremental_alter_configs(&request, None);
+
+    ErrorCode::from_code(decision.response.responses[0].error_code).unwrap()
+}
+
+#[test]
+fn dedicated_controller_has_configs_of_its_own() {
+    let mut rig = ControllerFixture::new(1);
+    let registration = RegisterControllerRecord {
+        controller_id: 9,
+        ..RegisterControllerRecord::default()
+    };
+    rig.controller.apply(&registration.into());
+
+    let code_of = |node| set_node_config(&rig, node, "max.connections", "10");
+
+    assert_eq!(code_of("9"), ErrorCode::None);
+    assert_eq!(code_of("8"), ErrorCode::InvalidRequest);
+}
+
+#[test]
+fn cordoning_requires_its_metadata_version() {
+    let mut rig = ControllerFixture::new(1);
+
+    for (feature_level, expected) in [(30, ErrorCode::None), (29, ErrorCode::InvalidConfig)] {
+        let level = FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level,
+            ..FeatureLevelRecord::default()
+        };
+        rig.controller.apply(&level.into());
+
+        let code = set_node_config(&rig, "1", "cordoned.log.dirs", "*");
+        assert_eq!(code, expected, "at level {feature_level}");
+    }
+}
+
+#[test]
+fn disabled_deletion_is_reported_for_unknown_topics_too() {
+    let mut rig = ControllerFixture::new(1);
+    rig.create(creatable_topic("t", 1, 1));
+    rig.controller.settings.delete_topic_enable = false;
+    let request = DeleteTopicsRequest {
+        topic_names: vec!["t".into(), "unknown".into()],
+        ..DeleteTopicsRequest::default()
+    };
+
+    for (version, expected) in [
+        (2, ErrorCode::InvalidRequest),
+        (3, ErrorCode::TopicDeletionDisabled),
+    ] {
+        let decision = rig
+            .controller
+            .delete_topics(&request, version, crate::UNLIMITED_QUOTA);
+        let results = decision.response.responses.iter();
+        let codes: Vec<i16> = results.map(|result| result.error_code).collect();
+
+        assert_eq!(codes, [expected.code(); 2]);
+        assert!(decision.records.is_empty());
+    }
+}
+
 #[test]
 fn non_dynamic_or_invalid_broker_configs_are_rejected() {
     let rig = ControllerFixture::new(1);

@@ -97,7 +97,17 @@ fn start_replica_move(
         return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
     }
 
-    let partition = match manager.partition_by_name(topic, index) {
+    // Naming the replica's current directory cancels a move, which must be possible in a cordoned directory too.
+    let lookup = manager.partition_by_name(topic, index);
+    let is_current_dir = lookup
+        .as_ref()
+        .is_ok_and(|partition| partition.log_dir_index() == target_dir);
+    if !is_current_dir && is_cordoned(manager, target_dir) {
+        let reason = format!("log directory {path} is listed in cordoned.log.dirs");
+        return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+    }
+
+    let partition = match lookup {
         Ok(partition) => partition,
         Err(error) if error.code == ErrorCode::NotLeaderOrFollower => {
             // Remember the requested log directory for later, because `kafka-reassign-partitions` sends this request
@@ -127,4 +137,9 @@ fn start_replica_move(
         .partitions
         .request_move(partition_key(topic_id, index), &partition, target_dir);
     Ok(())
+}
+
+fn is_cordoned(manager: &ReplicaManager, dir_index: usize) -> bool {
+    let directory_id = manager.log_dirs[dir_index].dir.meta().directory_id;
+    directory_id.is_some_and(|id| manager.cordoned_dirs().contains(&id))
 }

@@ -566,13 +566,21 @@ fn describe_partition(
         NodeId::NONE
     };
 
+    let mut replica_nodes = node_ids(&partition.replicas);
+    let mut isr_nodes = node_ids(&partition.isr);
+    if caller.version() == 0 {
+        // A client of version 0 expects to find each replica among the brokers of the response.
+        replica_nodes.retain(|id| image.is_alive(NodeId(*id)));
+        isr_nodes.retain(|id| image.is_alive(NodeId(*id)));
+    }
+
     MetadataResponsePartition {
         error_code: code.code(),
         partition_index: index,
         leader_id: leader.0,
         leader_epoch: partition.leader_epoch.0,
-        replica_nodes: node_ids(&partition.replicas),
-        isr_nodes: node_ids(&partition.isr),
+        replica_nodes,
+        isr_nodes,
         offline_replicas: node_ids(&offline_replicas),
         ..MetadataResponsePartition::default()
     }

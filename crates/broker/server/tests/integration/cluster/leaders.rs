@@ -8,6 +8,7 @@ use client::{
     Producer, ProducerOptions,
 };
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
@@ -105,6 +106,26 @@ async fn wait_for_leader_and_isr(admin: &Admin, topic: &str, leader: i32, isr: &
     .await;
 }
 
+/// Returns the replicas of partition 0 in node 1's Metadata response of this `version`.
+async fn replicas_in_metadata(admin: &Admin, topic: &str, version: i16) -> Vec<i32> {
+    let requested = MetadataRequestTopic {
+        name: Some(topic.into()),
+        ..MetadataRequestTopic::default()
+    };
+    let request = MetadataRequest {
+        topics: Some(vec![requested]),
+        ..MetadataRequest::default()
+    };
+
+    let channel = admin.client().channel(PoolId::SHARED, 1).await;
+    let channel = channel.expect("the connection should open");
+    let frame = channel.send(&request, version).await;
+    let frame = frame.expect("the request should get a response");
+
+    let response = frame.decode().expect("the response should decode");
+    response.topics[0].partitions[0].replica_nodes.clone()
+}
+
 /// Returns the sum of `thalweg_NAME` over the running nodes.
 async fn sum_metric_across_nodes(cluster: &Cluster, name: &str) -> i64 {
     let (text, start) = (
@@ -165,6 +186,9 @@ async fn replica_metrics_reflect_a_follower_stopping_and_restarting() {
         ],
     )
     .await;
+    assert_eq!(replicas_in_metadata(&admin, "t", 0).await, [2]);
+    assert_eq!(replicas_in_metadata(&admin, "t", 1).await, [2, 3]);
+
     cluster.start_node(3);
     wait_for_metrics(
         &cluster,
@@ -386,7 +410,7 @@ async fn leader_throttle_delays_reassignment_until_throttle_config_is_deleted() 
 }
 
 /// The follower throttle allows one batch every 11 s. Regression test: a throttled follower fetched once a second
-/// regardless of the configured rate.
+/// regardless of the configured rate, and again after each change to the partition's metadata.
 #[tokio::test]
 async fn follower_throttle_applies_until_config_is_deleted() {
     let configs = [
@@ -419,6 +443,12 @@ async fn follower_throttle_applies_until_config_is_deleted() {
         cluster.log_bytes(2, "held-0") > 0
     })
     .await;
+
+    // Each new target changes the partition's metadata, and keeps broker 2 as a replica that is being added.
+    for target in [&[2, 1][..], &[1, 2], &[2, 1], &[2]] {
+        reassign(&admin, "held", target).await;
+    }
+
     // Measure elapsed time by counting metadata records: an idle controller writes one every 500 ms.
     let records = async || {
         admin

@@ -12,7 +12,7 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use std::path::Path;
 use std::sync::Arc;
-use types::{NodeId, Uuid};
+use types::{ErrorCode, NodeId, Uuid};
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 
@@ -38,6 +38,27 @@ pub(super) fn request_move(fixture: &mut SteppedNodeFixture, to: &'static str) -
     fixture.send(2, &request, |response| {
         response.results[0].partitions[0].error_code
     })
+}
+
+fn set_broker_config(fixture: &mut SteppedNodeFixture, name: &'static str, value: &'static str) {
+    let config = AlterableConfig {
+        name: name.into(),
+        value: Some(value.into()),
+        ..Default::default()
+    };
+    let broker = AlterConfigsResource {
+        resource_type: 4,
+        resource_name: "1".into(),
+        configs: vec![config],
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest {
+        resources: vec![broker],
+        ..Default::default()
+    };
+
+    let code = fixture.send(1, &request, |response| response.responses[0].error_code);
+    assert_eq!(code, 0, "failed to set {name}");
 }
 
 /// Returns the partition's directories in all log directories, including those whose name has a suffix such as
@@ -158,6 +179,23 @@ async fn replica_moves_between_log_dirs_during_writes() {
         [57, 57, 0, 3],
         "LOG_DIR_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION"
     );
+}
+
+#[tokio::test]
+async fn cordoned_log_dir_is_no_destination_but_a_move_out_of_it_can_be_canceled() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut fixture, to) = start_move(&disk);
+    let from = if to == "/d1" { "/d2" } else { "/d1" };
+    set_broker_config(&mut fixture, "cordoned.log.dirs", "*");
+
+    assert_eq!(request_move(&mut fixture, from), 0);
+    assert_eq!(
+        request_move(&mut fixture, to),
+        ErrorCode::InvalidReplicaAssignment.code()
+    );
+
+    (0..20).for_each(|_| step_move(&mut fixture));
+    assert_eq!(partition_dirs(&disk), [format!("{from}/t-0")]);
 }
 
 /// Cuts the power before disk operation number `at` of the move. Returns false if the move finished first.
@@ -325,26 +363,9 @@ async fn throttled_move_resumes_when_the_throttle_is_raised() {
     let disk = FaultyMemDisk::new(1);
     let mut fixture = start_with_many_segments(&disk);
     for (rate, log_dir) in [("1", 1), ("1000000000", 0)] {
-        let name = "replica.alter.log.dirs.io.max.bytes.per.second".into();
-        let configs = vec![AlterableConfig {
-            name,
-            value: Some(rate.into()),
-            ..Default::default()
-        }];
-        let broker = AlterConfigsResource {
-            resource_type: 4,
-            resource_name: "1".into(),
-            configs,
-            ..Default::default()
-        };
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![broker],
-            ..Default::default()
-        };
-        assert_eq!(
-            fixture.send(1, &request, |response| response.responses[0].error_code),
-            0
-        );
+        let name = "replica.alter.log.dirs.io.max.bytes.per.second";
+        set_broker_config(&mut fixture, name, rate);
+
         assert_eq!(request_move(&mut fixture, "/d1"), 0);
         (0..100).for_each(|_| step_move(&mut fixture));
         assert_eq!(
