@@ -423,7 +423,7 @@ impl Replica {
             .iter()
             .filter(move |progress| {
                 let can_serve_offset = (progress.log_start..=progress.end).contains(&offset);
-                can_serve_offset && self.isr_contains(progress.node)
+                progress.has_fetched() && can_serve_offset && self.isr_contains(progress.node)
             })
             .map(|progress| progress.node)
     }

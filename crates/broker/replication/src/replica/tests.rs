@@ -308,6 +308,12 @@ fn follower_high_watermark_is_capped_at_its_log_end() {
 #[test]
 fn read_replica_must_be_in_sync_and_have_reached_the_offset() {
     let mut replica = leader_replica(&[1, 2]);
+    assert_eq!(
+        replica.read_replicas(Offset(0)).count(),
+        0,
+        "a follower that has not fetched may be dead, or lack the partition"
+    );
+
     for node in [2, 3] {
         replica.on_follower_fetch(at_ms(1), follower(node), Offset(9));
     }
