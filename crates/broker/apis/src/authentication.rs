@@ -430,14 +430,9 @@ pub(crate) fn dynamic_configs(
     let broker = config.node_id.to_string();
     image
         .configs(BROKER_CONFIGS, &broker)
-        .filter(|(name, _)| is_security_config(name))
+        .filter(|(name, _)| config::is_security_config(name))
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect_map()
-}
-
-/// Returns whether `name` is a TLS, SASL or per-listener config. Such configs are applied by [`Authentication`].
-pub(crate) fn is_security_config(name: &str) -> bool {
-    name.starts_with("ssl.") || name.starts_with("sasl.") || config::is_of_listener(name)
 }
 
 /// Returns the key for delegation tokens, if one is configured.

@@ -303,6 +303,11 @@ impl PartitionRegistry {
             .collect()
     }
 
+    /// Returns whether the log directory with this index is in `log.dirs`, and so not only for the metadata log.
+    pub fn is_data_dir(&self, dir: usize) -> bool {
+        self.is_data_dir[dir]
+    }
+
     /// Returns the index of the log directory at `path`, if `log.dirs` lists it. Relative paths, here and in `log.dirs`,
     /// start at the working directory.
     pub fn dir_index_by_path(&self, path: &str) -> Option<usize> {

@@ -119,15 +119,20 @@ impl ReplicaManager {
 
         let setting =
             broker_config(&self.context.config, &image, "cordoned.log.dirs").unwrap_or_default();
-        let paths: Vec<&str> = config::list_items(&setting).collect();
-        let cordons_all = paths.contains(&"*");
+        let listed: Vec<usize> = config::list_items(&setting)
+            .filter_map(|path| self.partitions.dir_index_by_path(path))
+            .collect();
+
+        // A separate metadata log directory cannot be listed, but the controller considers a broker cordoned only if
+        // all of its registered directories are.
+        let has_wildcard = config::list_items(&setting).any(|path| path == "*");
+        let has_unlisted_dir = (0..self.log_dirs.len())
+            .any(|dir| self.partitions.is_usable(dir) && !listed.contains(&dir));
+        let cordons_all = has_wildcard || (!listed.is_empty() && !has_unlisted_dir);
 
         let mut cordoned = Vec::new();
-        for handle in self.log_dirs.iter() {
-            let is_listed = paths
-                .iter()
-                .any(|path| std::path::Path::new(path) == handle.dir.path());
-            if cordons_all || is_listed {
+        for (dir, handle) in self.log_dirs.iter().enumerate() {
+            if cordons_all || listed.contains(&dir) {
                 cordoned.extend(handle.dir.meta().directory_id);
             }
         }

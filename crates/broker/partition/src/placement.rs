@@ -172,7 +172,8 @@ impl PartitionRegistry {
             .collect()
     }
 
-    fn is_usable(&self, dir: usize) -> bool {
+    /// Returns whether a log directory is in `log.dirs` and online.
+    pub(crate) fn is_usable(&self, dir: usize) -> bool {
         self.is_data_dir[dir] && !self.has_dir_failed(dir)
     }
 

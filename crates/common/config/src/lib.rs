@@ -57,7 +57,8 @@ pub use ineffective::{IneffectiveSetting, TopicLayout, ineffective_settings};
 pub use key::{DynamicKey, Key, Scalar, Text};
 pub use list::{append_or_subtract, list_items};
 pub use listener_configs::{
-    broker_config_def, check_listener_config, has_prefix as is_of_listener, is_sensitive,
+    broker_config_def, check_listener_config, has_prefix as is_of_listener, is_security_config,
+    is_sensitive,
 };
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
 pub use memory_defaults::fit_defaults_to_memory;

@@ -24,6 +24,12 @@ pub fn has_prefix(key: &str) -> bool {
     key.starts_with(LISTENER_CONFIG_PREFIX)
 }
 
+/// Returns whether `name` is a TLS, SASL or per-listener config of a node.
+#[must_use]
+pub fn is_security_config(name: &str) -> bool {
+    name.starts_with("ssl.") || name.starts_with("sasl.") || has_prefix(name)
+}
+
 /// Reads the per-listener configs. On a broker-only node, configs for the controller listener are accepted too, because
 /// the node connects to that listener even though it does not bind it.
 pub(crate) fn parse_listener_configs(

@@ -11,8 +11,8 @@ use crate::{Controller, ControllerResult, VersionedRecord, error_fields};
 use config::{
     ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode, GroupKey, RestoreSource,
     append_or_subtract, broker_config_def, check_listener_config, client_metrics_row, group_keys,
-    group_row, is_of_listener, is_ssl_store_config, list_items, node_row, topic_keys, topic_row,
-    validate_topic,
+    group_row, is_of_listener, is_security_config, is_ssl_store_config, list_items, node_row,
+    topic_keys, topic_row, validate_topic,
 };
 use metadata::{BrokerRegistration, ELIGIBLE_REPLICAS, check_topic_name};
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
@@ -451,6 +451,11 @@ impl Controller {
         check_update_modes(name, values)?;
 
         let before = self.current_configs(BROKER_RESOURCE_TYPE, name);
+        let is_dedicated_controller = name != ALL_BROKERS && self.broker_by_name(name).is_none();
+        if is_dedicated_controller {
+            check_security_is_unchanged(&before, values)?;
+        }
+
         for (key, value) in values {
             let is_changed = before.get(key) != Some(value);
             if is_changed && let Err(error) = config::check_resolved(key, value) {
@@ -646,6 +651,25 @@ pub(crate) fn config_record(
         ..ConfigRecord::default()
     };
     (record.into(), 0)
+}
+
+/// Rejects new TLS and SASL values for a dedicated controller. Only that node could validate their files, but clients
+/// send its changes to the active controller. A wrong value would cut it off from the quorum that must correct it.
+fn check_security_is_unchanged(
+    before: &ConfigValues,
+    values: &ConfigValues,
+) -> Result<(), ApiError> {
+    for (key, value) in values {
+        let is_changed = before.get(key) != Some(value);
+        if is_changed && is_security_config(key) {
+            let reason = format!(
+                "{key} cannot be changed on a running dedicated controller: edit its config file and restart it"
+            );
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
+    }
+
+    Ok(())
 }
 
 /// Applies one operation of IncrementalAlterConfigs to the `values` of a resource of type `kind`.

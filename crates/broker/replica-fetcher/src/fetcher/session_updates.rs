@@ -151,7 +151,7 @@ impl Fetcher {
 }
 
 impl PartitionFetchState {
-    /// Decides whether a partition may enter the session: it is paused for as long as the replication throttle requires.
+    /// Pauses a partition that is about to enter the session for as long as the replication throttle requires.
     ///
     /// The throttle is checked even if there was no pause, because a change to the partition's metadata resets this
     /// state.

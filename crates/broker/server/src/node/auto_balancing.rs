@@ -154,10 +154,7 @@ impl MeasuredDirs {
 
         let mut dirs = Self::default();
         for (index, handle) in manager.log_dirs.iter().enumerate() {
-            // A separate metadata log directory holds no replicas.
-            let data_dirs = &broker.context.config.log_dirs;
-            let holds_replicas = data_dirs.iter().any(|path| path == handle.dir.path());
-            if !holds_replicas || handle.is_offline() {
+            if !manager.partitions.is_data_dir(index) || handle.is_offline() {
                 continue;
             }
 

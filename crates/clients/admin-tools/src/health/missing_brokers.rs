@@ -94,17 +94,19 @@ impl ReplicationDefault {
         }
 
         let config = self.config;
-        let (cause, fix) = match cordoned.first() {
-            Some(broker) if replicas <= registered_brokers => (
+        let is_caused_by_cordon = replicas <= registered_brokers;
+        let (cause, fix) = if is_caused_by_cordon && let Some(broker) = cordoned.first() {
+            (
                 format!("the number of brokers that are not cordoned is {usable_brokers}"),
                 format!("add brokers, or remove cordoned.log.dirs from broker {broker}"),
-            ),
-            Some(_) | None => (
+            )
+        } else {
+            (
                 format!("the number of brokers is {registered_brokers}"),
                 format!(
                     "add brokers, or set {config}={registered_brokers} in server.properties and restart the nodes"
                 ),
-            ),
+            )
         };
 
         let reason = format!("is {replicas}, but {cause}: {}", self.consequence);

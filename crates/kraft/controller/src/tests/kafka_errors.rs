@@ -58,18 +58,26 @@ fn set_node_config(
 }
 
 #[test]
-fn dedicated_controller_has_configs_of_its_own() {
-    let mut rig = ControllerFixture::new(1);
+fn dedicated_controller_has_configs_of_its_own_except_for_security() {
+    let listeners = [("controller.listener.names", "CONTROLLER")];
+    let mut rig = ControllerFixture::with_static_configs(1, &listeners);
     let registration = RegisterControllerRecord {
         controller_id: 9,
         ..RegisterControllerRecord::default()
     };
     rig.controller.apply(&registration.into());
 
-    let code_of = |node| set_node_config(&rig, node, "max.connections", "10");
+    let keystore = "listener.name.controller.ssl.keystore.location";
 
-    assert_eq!(code_of("9"), ErrorCode::None);
-    assert_eq!(code_of("8"), ErrorCode::InvalidRequest);
+    for (node, key, expected) in [
+        ("9", "max.connections", ErrorCode::None),
+        ("8", "max.connections", ErrorCode::InvalidRequest),
+        ("1", keystore, ErrorCode::None),
+        ("9", keystore, ErrorCode::InvalidRequest),
+    ] {
+        let code = set_node_config(&rig, node, key, "10");
+        assert_eq!(code, expected, "{key} of node {node}");
+    }
 }
 
 #[test]

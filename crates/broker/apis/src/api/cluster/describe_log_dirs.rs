@@ -81,7 +81,11 @@ pub(crate) fn handle(
         unknown_tags = certificate_tags(broker);
     }
 
+    // Planners take each directory as space for replicas, so only a health check gets a separate `metadata.log.dir`.
     let results = (0..manager.log_dirs.len())
+        .filter(|dir_index| {
+            manager.partitions.is_data_dir(*dir_index) || selection.is_health_check()
+        })
         .map(|dir_index| describe_dir(manager, dir_index, &selection, &cordoned_dirs))
         .collect();
 

@@ -3,13 +3,12 @@
 
 use super::describe_configs::resource;
 use crate::Broker;
-use crate::authentication::{dynamic_configs, is_security_config};
-use config::{append_or_subtract, list_items};
+use crate::authentication::dynamic_configs;
+use config::{append_or_subtract, is_security_config, list_items};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use std::collections::BTreeMap;
-use std::path::Path;
 use types::{ApiError, ErrorCode};
 
 const CORDONED_LOG_DIRS_CONFIG: &str = "cordoned.log.dirs";
@@ -116,10 +115,9 @@ fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), ApiErr
         return Ok(());
     }
 
-    let log_dirs = &broker.context.config.log_dirs;
+    let partitions = &broker.replica_manager.partitions;
     for dir in list_items(value) {
-        let is_valid =
-            dir == ALL_LOG_DIRS || log_dirs.iter().any(|log_dir| log_dir == Path::new(dir));
+        let is_valid = dir == ALL_LOG_DIRS || partitions.dir_index_by_path(dir).is_some();
         if !is_valid {
             let reason = format!(
                 "{CORDONED_LOG_DIRS_CONFIG} contains {dir}, which is not in this broker's log.dirs"

@@ -570,8 +570,11 @@ fn describe_partition(
     let mut isr_nodes = node_ids(&partition.isr);
     if caller.version() == 0 {
         // A client of version 0 expects to find each replica among the brokers of the response.
-        replica_nodes.retain(|id| image.is_alive(NodeId(*id)));
-        isr_nodes.retain(|id| image.is_alive(NodeId(*id)));
+        let is_listed = |id: &i32| {
+            image.is_alive(NodeId(*id)) && has_listener(image, NodeId(*id), caller.listener())
+        };
+        replica_nodes.retain(is_listed);
+        isr_nodes.retain(is_listed);
     }
 
     MetadataResponsePartition {

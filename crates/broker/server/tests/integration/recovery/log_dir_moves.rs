@@ -198,6 +198,27 @@ async fn cordoned_log_dir_is_no_destination_but_a_move_out_of_it_can_be_canceled
     assert_eq!(partition_dirs(&disk), [format!("{from}/t-0")]);
 }
 
+#[tokio::test]
+async fn separate_metadata_dir_is_neither_described_nor_in_the_way_of_a_cordon() {
+    let disk = FaultyMemDisk::new(1);
+    format_storage(&disk, &DIRS);
+    let config = node_config(&["/d2"], &[("metadata.log.dir", "/d1")]);
+    let mut fixture = SteppedNodeFixture::start_with(Arc::new(disk), config, 5);
+
+    let request = DescribeLogDirsRequest::default();
+    let described: Vec<String> = fixture.send(4, &request, |response| {
+        let dirs = response.results.iter();
+        dirs.map(|dir| dir.log_dir.to_string()).collect()
+    });
+    assert_eq!(described, ["/d2"]);
+
+    set_broker_config(&mut fixture, "cordoned.log.dirs", "/d2");
+    (0..10).for_each(|_| fixture.advance_millis(500));
+
+    let image = fixture.node.metadata();
+    assert!(image.broker(NodeId(1)).unwrap().is_cordoned());
+}
+
 /// Cuts the power before disk operation number `at` of the move. Returns false if the move finished first.
 fn lose_power_at_operation(at: u64) -> bool {
     let disk = FaultyMemDisk::new(at);
