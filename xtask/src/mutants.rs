@@ -23,8 +23,11 @@ const DEFAULT_SAMPLE_SIZE: usize = 60;
 /// The share of a sample that the tests must catch. The margin to the usual result allows for an unlucky sample.
 const MIN_CAUGHT_PERCENT: usize = 60;
 
-/// cargo-mutants creates `mutants.out` here, with a diff and a log for each mutant.
-const OUTPUT_DIR: &str = "target";
+/// Holds the copy of the tree, its build, and a directory for each package with a diff and a log of each mutant.
+const WORK_DIR: &str = "target/mutants";
+
+/// A mutant hangs if its tests take this many times as long as the package's tests without it.
+const TIMEOUT_MULTIPLIER: &str = "3";
 
 /// The exit codes of a complete run: all mutants were caught, some survived, or some timed out.
 const COMPLETE_RUN_EXIT_CODES: [i32; 3] = [0, 2, 3];
@@ -56,17 +59,17 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     let options = parse_options(args)?;
     let tool = install(root)?;
 
-    let mut sample = Vec::new();
-    for package in &options.packages {
-        let mutants = list_mutants(root, &tool, package)?;
-        sample.extend(draw_sample(mutants, &options));
-    }
+    let work_dir = root.join(WORK_DIR);
+    copy_tree(root, &work_dir.join("tree"))?;
 
-    let outcomes = test_mutants(root, &tool, &options.packages, &sample)?;
-
+    // Each package has a run of its own, so that the time limit depends only on that package's tests.
     let mut weak_packages = Vec::new();
     for package in &options.packages {
-        let score = score(&outcomes, package, &sample);
+        let mutants = list_mutants(root, &tool, package)?;
+        let skipped = outside_sample(mutants, &options);
+
+        let outcomes = test_mutants(&work_dir, &tool, package, &skipped)?;
+        let score = score(&outcomes);
         println!(
             "{package}: {} caught, {} survived",
             score.caught, score.survived
@@ -81,7 +84,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the tests of {} caught less than {MIN_CAUGHT_PERCENT}% of the mutants; see {OUTPUT_DIR}/mutants.out",
+        "the tests of {} caught less than {MIN_CAUGHT_PERCENT}% of the mutants; see {WORK_DIR}",
         weak_packages.join(" and ")
     ))
 }
@@ -101,7 +104,6 @@ fn parse_options(args: &[&str]) -> Result<Options, String> {
         }
     }
 
-    // Without any name filter, cargo-mutants would test all mutants.
     if sample_size == 0 {
         return Err("--mutants must be at least 1".into());
     }
@@ -161,35 +163,88 @@ fn list_mutants(root: &Path, tool: &str, package: &str) -> Result<Vec<String>, S
     Ok(list.lines().map(str::to_owned).collect())
 }
 
-/// Draws a sample that depends only on the seed and the names. The shuffle of cargo-mutants has no seed.
-fn draw_sample(mut mutants: Vec<String>, options: &Options) -> Vec<String> {
+/// Replaces `copy` with the files of the working tree that Git does not ignore.
+fn copy_tree(root: &Path, copy: &Path) -> Result<(), String> {
+    let command = [
+        "git",
+        "ls-files",
+        "-z",
+        "--cached",
+        "--others",
+        "--exclude-standard",
+    ];
+    let names = process::run_for_stdout(root, &command)?;
+
+    create_empty_dir(copy).map_err(|error| format!("{}: {error}", copy.display()))?;
+
+    for name in names.split_terminator('\0') {
+        // Git also lists a file that is deleted but still in the index.
+        let source = root.join(name);
+        if !source.exists() {
+            continue;
+        }
+
+        let destination = copy.join(name);
+        std::fs::create_dir_all(destination.with_file_name(""))
+            .and_then(|()| std::fs::copy(source, destination))
+            .map_err(|error| format!("failed to copy {name}: {error}"))?;
+    }
+
+    Ok(())
+}
+
+fn create_empty_dir(dir: &Path) -> std::io::Result<()> {
+    if dir.exists() {
+        std::fs::remove_dir_all(dir)?;
+    }
+
+    std::fs::create_dir_all(dir)
+}
+
+/// Draws a sample that depends only on the seed and the names, and returns the other mutants. The shuffle of
+/// cargo-mutants has no seed.
+fn outside_sample(mut mutants: Vec<String>, options: &Options) -> Vec<String> {
     mutants.sort_by_cached_key(|name| {
         let mut hasher = DefaultHasher::new();
         (options.seed, name).hash(&mut hasher);
         hasher.finish()
     });
 
-    mutants.truncate(options.sample_size);
-    mutants
+    mutants.into_iter().skip(options.sample_size).collect()
 }
 
-/// Tests the named mutants, and returns the contents of `outcomes.json`.
+/// Tests the mutants of `package` except those in `skipped`, and returns the contents of `outcomes.json`.
 fn test_mutants(
-    root: &Path,
+    work_dir: &Path,
     tool: &str,
-    packages: &[String],
-    mutants: &[String],
+    package: &str,
+    skipped: &[String],
 ) -> Result<Value, String> {
-    let mut command = process::command_without_cargo_env(tool);
-    command.current_dir(root);
-    command.args(["mutants", "--output", OUTPUT_DIR, "--cargo-arg=--tests"]);
+    let output_dir = work_dir.join(package);
+    let results_dir = output_dir.join("mutants.out");
 
-    for package in packages {
-        command.arg(format!("--package={package}"));
-    }
-    for mutant in mutants {
-        command.arg(format!("--re={}", exact_pattern(mutant)));
-    }
+    // The name filters of cargo-mutants 27.1 let every mutant pass that deletes a field from a struct expression.
+    // `--iterate` skips exactly the mutants in this file.
+    create_empty_dir(&results_dir)
+        .and_then(|()| {
+            std::fs::write(
+                results_dir.join("previously_caught.txt"),
+                skipped.join("\n"),
+            )
+        })
+        .map_err(|error| format!("{}: {error}", results_dir.display()))?;
+
+    let mut command = process::command_without_cargo_env(tool);
+    command.current_dir(work_dir.join("tree"));
+    command.env("CARGO_TARGET_DIR", work_dir.join("build"));
+    command.args(["mutants", "--in-place", "--iterate", "--cargo-arg=--tests"]);
+    command.args(["--package", package]);
+    command.args(["--timeout-multiplier", TIMEOUT_MULTIPLIER]);
+    command.arg("--output").arg(&output_dir);
+
+    // One failed test decides a mutant. The test harness's option to stop there is not stable yet.
+    command.env("RUSTC_BOOTSTRAP", "1");
+    command.args(["--", "--", "-Zunstable-options", "--fail-fast"]);
 
     let status = command
         .status()
@@ -201,36 +256,18 @@ fn test_mutants(
         return Err(format!("cargo-mutants failed: {status}"));
     }
 
-    let path = root.join(OUTPUT_DIR).join("mutants.out/outcomes.json");
+    let path = results_dir.join("outcomes.json");
     let text = std::fs::read_to_string(&path)
         .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
     serde_json::from_str(&text)
         .map_err(|error| format!("failed to parse {}: {error}", path.display()))
 }
 
-/// Returns a regular expression that matches only `text`.
-fn exact_pattern(text: &str) -> String {
-    let mut pattern = String::from("^");
-
-    for character in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(character) {
-            pattern.push('\\');
-        }
-        pattern.push(character);
-    }
-
-    pattern + "$"
-}
-
-/// Counts only the mutants in `sample`. cargo-mutants 27.1 also tests every mutant that deletes a field from a struct
-/// expression, whatever the name filter says.
-fn score(outcomes: &Value, package: &str, sample: &[String]) -> Score {
+fn score(outcomes: &Value) -> Score {
     let mut score = Score::default();
 
     for outcome in outcomes["outcomes"].as_array().into_iter().flatten() {
-        let mutant = &outcome["scenario"]["Mutant"];
-        let is_in_sample = sample.iter().any(|name| mutant["name"] == *name);
-        if mutant["package"] != package || !is_in_sample {
+        if outcome["scenario"] == "Baseline" {
             continue;
         }
 
@@ -255,39 +292,30 @@ mod tests {
         let reversed = names.iter().rev().cloned().collect();
         let options = |seed| parse_options(&["--mutants", "5", "--seed", seed]).unwrap();
 
-        let sample = draw_sample(names.clone(), &options("1"));
+        let skipped = outside_sample(names.clone(), &options("1"));
 
-        assert_eq!(sample.len(), 5);
-        assert_eq!(sample, draw_sample(reversed, &options("1")));
-        assert_ne!(sample, draw_sample(names, &options("2")));
+        assert_eq!(skipped.len(), 95);
+        assert_eq!(skipped, outside_sample(reversed, &options("1")));
+        assert_ne!(skipped, outside_sample(names, &options("2")));
+    }
+
+    /// Returns the score of a run whose mutants have these results.
+    fn score_of(summaries: &[&str]) -> Score {
+        let mut outcomes = vec![json!({"scenario": "Baseline", "summary": "Success"})];
+        for summary in summaries {
+            outcomes.push(json!({"scenario": {"Mutant": {}}, "summary": summary}));
+        }
+
+        score(&json!({"outcomes": outcomes}))
     }
 
     #[test]
-    fn score_counts_only_sampled_mutants_of_the_package_that_compile() {
-        let outcome = |package, name, summary| {
-            let mutant = json!({"package": package, "name": name});
-            json!({"scenario": {"Mutant": mutant}, "summary": summary})
-        };
-        let outcomes = json!({"outcomes": [
-            {"scenario": "Baseline", "summary": "Success"},
-            outcome("a", "drawn", "CaughtMutant"),
-            outcome("a", "drawn", "Timeout"),
-            outcome("a", "drawn", "Unviable"),
-            outcome("a", "drawn", "MissedMutant"),
-            outcome("a", "not drawn", "MissedMutant"),
-            outcome("b", "drawn", "MissedMutant"),
-        ]});
-        let score_of = |package| score(&outcomes, package, &["drawn".to_owned()]);
+    fn score_counts_only_mutants_that_compile() {
+        let score = score_of(&["CaughtMutant", "Timeout", "Unviable", "MissedMutant"]);
 
-        assert_eq!(
-            score_of("a"),
-            Score {
-                caught: 2,
-                survived: 1
-            }
-        );
-        assert!(score_of("a").is_sufficient());
-        assert!(!score_of("b").is_sufficient());
-        assert!(!score_of("untested").is_sufficient());
+        assert_eq!((score.caught, score.survived), (2, 1));
+        assert!(score.is_sufficient());
+        assert!(!score_of(&["CaughtMutant", "MissedMutant"]).is_sufficient());
+        assert!(!score_of(&[]).is_sufficient());
     }
 }
