@@ -5,7 +5,7 @@
 //! process instead, and can be found.
 
 use crate::error::{ErrorContext, TestError};
-use crate::process::{CLIENT_DEADLINE, now, poll_until};
+use crate::process::{CLIENT_DEADLINE, cpu_seconds, now, poll_until};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, set_child_subreaper, waitpid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,6 +58,20 @@ pub fn terminate_all(spared: Option<u32>, grace: Duration) -> Result<Vec<String>
         poll,
     )?;
     Ok(killed.into_values().collect())
+}
+
+/// Returns the CPU time in seconds of the process `root` and its current descendants, such as a node and its services.
+///
+/// Fails if one of them exits during the call.
+pub fn tree_cpu_seconds(root: u32) -> Result<f64, TestError> {
+    let all = list_processes()?;
+
+    let mut seconds = cpu_seconds(root)?;
+    for process in descendants(root, &all, None) {
+        seconds += cpu_seconds(process.pid)?;
+    }
+
+    Ok(seconds)
 }
 
 fn pid(number: u32) -> Option<Pid> {

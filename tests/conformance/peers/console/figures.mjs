@@ -1,6 +1,6 @@
 // Console benchmarks: node figures.mjs THALWEG [PART..] prints a table. Parts: page, memory, list, search, beside, many.
 //
-// THALWEG is a release build of the binary. Everything runs locally in a temporary directory. Timings are meaningful
+// THALWEG is the packaged executable. Everything runs locally in a temporary directory. Timings are meaningful
 // only on an otherwise idle machine. See docs/bench/console.md for usage.
 
 import { execFileSync, spawn } from "node:child_process";
@@ -61,18 +61,44 @@ const post = async (node, path, body) => {
   const response = await fetch(`${node.base}${path}`, { method: "POST", headers: { "x-thalweg-console": "1" }, body: JSON.stringify(body) });
   if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
 };
-/** Returns the CPU time in milliseconds of a process, or of its threads with the given name. */
-function cpu({ pid }, thread) {
-  if (!thread) {
-    const stat = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1].split(" ");
-    return (Number(stat[11]) + Number(stat[12])) * TICK_MS;
-  }
-  const threads = readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`);
-  const matching = threads.filter((path) => readFileSync(`${path}/comm`, "utf8").trim() === thread);
-  return matching.reduce((sum, path) => sum + Number(readFileSync(`${path}/schedstat`, "utf8").split(" ")[0]) / 1e6, 0);
+
+const threadDirectories = (pid) => readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`);
+const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
+
+/** Returns the process IDs of a node and its children, one of which runs the console. */
+function processIds({ pid }) {
+  const lists = threadDirectories(pid).map((path) => readFileSync(`${path}/children`, "utf8"));
+  const children = lists.join(" ").split(" ").filter(Boolean);
+
+  return [pid, ...children];
 }
-/** Returns a field of the process status, such as `VmRSS`, in megabytes. */
-const megabytes = ({ pid }, line) => (Number(new RegExp(`${line}:\\s+(\\d+)`).exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]) * 1024 / 1e6).toFixed(1);
+
+/** Returns the CPU time in milliseconds of a node and its children. */
+function cpu(node) {
+  const ticks = processIds(node).map((pid) => {
+    const stat = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1].split(" ");
+    return Number(stat[11]) + Number(stat[12]);
+  });
+
+  return sum(ticks) * TICK_MS;
+}
+
+/** Returns the CPU time in milliseconds of a node's threads with the given name. */
+function threadCpu({ pid }, name) {
+  const matching = threadDirectories(pid).filter((path) => readFileSync(`${path}/comm`, "utf8").trim() === name);
+  const nanoseconds = matching.map((path) => Number(readFileSync(`${path}/schedstat`, "utf8").split(" ")[0]));
+
+  return sum(nanoseconds) / 1e6;
+}
+
+/** Returns the total of a status field, such as `VmRSS`, for a node and its children, in megabytes. */
+function megabytes(node, field) {
+  const pattern = new RegExp(`${field}:\\s+(\\d+)`);
+  const kibibytes = processIds(node).map((pid) => Number(pattern.exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]));
+
+  return (sum(kibibytes) * 1024 / 1e6).toFixed(1);
+}
+
 const core = (ms, seconds) => `${(ms / seconds / 10).toFixed(2)} % of a core`;
 
 async function painted(page) {
@@ -313,9 +339,9 @@ async function many(browser) {
   for (let group = 0; group < GROUPS; group += 1) await post(node, `/api/groups/group-${group}/offsets`, { offsets: offsets(group % 2 ? 0 : 100) });
   // Skip the first minute, in which the node loads the lag history and takes each group's atypical first sample.
   await sleep(70_000);
-  const before = [cpu(node), cpu(node, "lag")];
+  const before = [cpu(node), threadCpu(node, "lag")];
   await sleep(2 * SECONDS * 1000);
-  const [all, lag] = [cpu(node) - before[0], cpu(node, "lag") - before[1]];
+  const [all, lag] = [cpu(node) - before[0], threadCpu(node, "lag") - before[1]];
   report("CPU for tracking lag and lag history of 1,000 groups with 100 partitions each", core(lag, 2 * SECONDS), "1 %");
   for (const [path, name] of [["", "overview"], ["topics", "topics"], ["groups", "groups"]]) {
     const page = await browser.newPage();

@@ -1,10 +1,11 @@
 //! Measures the cost of schemas and HTTP. The results are printed, not asserted.
 
 use super::cli_commands::thalweg_binary;
+use conformance::descendants::tree_cpu_seconds;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, single_node_command};
-use conformance::process::{CLIENT_DEADLINE, ChildProcess, cpu_seconds, now, run};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, now, run};
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write as _};
 use std::net::TcpStream;
@@ -51,7 +52,7 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     let read = start.elapsed().as_millis();
 
     let mut client = Client::new(&registry)?;
-    let before = cpu_seconds(node.pid())?;
+    let before = tree_cpu_seconds(node.pid())?;
     for number in 0..LOOKUP_COUNT {
         client.request(
             &format!(
@@ -62,7 +63,10 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
             "",
         )?;
     }
-    let lookup_us = (cpu_seconds(node.pid())? - before) * 1e6 / LOOKUP_COUNT as f64;
+    let lookup_us = (tree_cpu_seconds(node.pid())? - before) * 1e6 / LOOKUP_COUNT as f64;
+    ensure(lookup_us > 0.0, || {
+        "the measured processes do not include the schema registry".to_owned()
+    })?;
     context.report_measurement(&format!(
         "{SCHEMA_COUNT} schemas loaded in {read} ms, including process startup; a lookup by ID takes {lookup_us:.1} us of CPU"
     ));
@@ -73,12 +77,12 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
     );
     let lines = context.path("records.txt");
     std::fs::write(&lines, format!("{value}\n").repeat(RECORD_COUNT)).context("writing records")?;
-    let before = cpu_seconds(node.pid())?;
+    let before = tree_cpu_seconds(node.pid())?;
     let native = thalweg(&format!("produce by-client {}", lines.display()))?;
-    let by_client = native + cpu_seconds(node.pid())? - before;
+    let by_client = native + tree_cpu_seconds(node.pid())? - before;
     let records = vec![format!("{{\"value\":{value}}}"); RECORDS_PER_REQUEST].join(",");
     let (mut client, body) = (Client::new(&proxy)?, format!("{{\"records\":[{records}]}}"));
-    let before = cpu_seconds(node.pid())?;
+    let before = tree_cpu_seconds(node.pid())?;
     for _ in 0..RECORD_COUNT / RECORDS_PER_REQUEST {
         client.request(
             "POST /topics/by-http HTTP/1.1",
@@ -86,11 +90,11 @@ pub(super) fn measure_schemas_and_http(context: &ScenarioContext<'_>) -> Result<
             &body,
         )?;
     }
-    let by_http = cpu_seconds(node.pid())? - before;
+    let by_http = tree_cpu_seconds(node.pid())? - before;
     let rate = |seconds: f64| RECORD_COUNT as f64 / seconds / 1e3;
     context.report_measurement(&format!(
-        "thousands of 100 B records per CPU second, client and node combined: {:.0} over HTTP, {:.0} with `thalweg \
-         produce`, ratio {:.2}",
+        "thousands of 100 B records per CPU second: {:.0} for the REST proxy and the node, {:.0} for `thalweg \
+         produce` and the node, ratio {:.2}",
         rate(by_http),
         rate(by_client),
         by_client / by_http

@@ -6,7 +6,7 @@ use conformance::batch_builder::{HandcraftedBatch, encode_record};
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig, Node};
-use conformance::process::{CLIENT_DEADLINE, now};
+use conformance::process::{CLIENT_DEADLINE, cpu_seconds, now};
 use conformance::wire::connect;
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -22,8 +22,6 @@ const MAX_LOG_LINES_PER_SECOND: u64 = 12;
 /// The most CPU time, in seconds, that the node may use while the well-behaved client waits for one produce-and-fetch
 /// round trip. The limit is on CPU time because, unlike wall time, it does not depend on machine load.
 const MAX_ROUND_TRIP_CPU_SECONDS: f64 = 20.0;
-/// The clock ticks per second in `/proc`, on every Linux system.
-const TICKS_PER_SECOND: f64 = 100.0;
 /// The topic used by the well-behaved client, which produces and fetches during the attack to check that the node still
 /// serves it.
 const CANARY_TOPIC: &str = "honest";
@@ -158,23 +156,6 @@ fn run_canary_client(
         rounds.fetch_add(1, Ordering::Relaxed);
     }
     Ok(slowest)
-}
-
-/// Returns the CPU time that a process has used, in seconds.
-fn cpu_seconds(pid: u32) -> Result<f64, TestError> {
-    let path = format!("/proc/{pid}/stat");
-    let text = std::fs::read_to_string(&path).context(&path)?;
-    // The process name ends at the last parenthesis. The 12th and 13th fields after it are user and system time.
-    let fields = text
-        .rsplit(')')
-        .next()
-        .unwrap_or_default()
-        .split_whitespace()
-        .skip(11)
-        .take(2);
-    let ticks: Vec<f64> = fields.filter_map(|field| field.parse().ok()).collect();
-    ensure(ticks.len() == 2, || format!("{path} says {text}"))?;
-    Ok(ticks.iter().sum::<f64>() / TICKS_PER_SECOND)
 }
 
 fn round_trip(stream: &mut TcpStream, number: u64) -> Result<(), TestError> {
