@@ -29,6 +29,7 @@ mod test_counts;
 mod test_suite;
 mod tidy;
 mod upgrade;
+mod working_tree;
 
 use builds::Targets;
 use conformance::external_tools::SqlComparison;

@@ -5,7 +5,7 @@
 //! the cluster tests, which are too slow to run for each mutant. The task therefore lists all survivors, but fails
 //! only if a crate has too many.
 
-use crate::process;
+use crate::{process, working_tree};
 use conformance::error::TestError;
 use conformance::external_tools::cache::{self, CacheKey};
 use serde_json::Value;
@@ -25,6 +25,9 @@ const MIN_CAUGHT_PERCENT: usize = 60;
 
 /// Holds the copy of the tree, its build, and a directory for each package with a diff and a log of each mutant.
 const WORK_DIR: &str = "target/mutants";
+
+/// The copy of the tree, relative to [`WORK_DIR`].
+const TREE_DIR: &str = "tree";
 
 /// A mutant hangs if its tests take this many times as long as the package's tests without it.
 const TIMEOUT_MULTIPLIER: &str = "3";
@@ -59,8 +62,11 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     let options = parse_options(args)?;
     let tool = install(root)?;
 
+    // All runs change one copy in place, so that they share its build.
     let work_dir = root.join(WORK_DIR);
-    copy_tree(root, &work_dir.join("tree"))?;
+    let tree = work_dir.join(TREE_DIR);
+    create_empty_dir(&tree)?;
+    working_tree::copy(root, &tree)?;
 
     // Each package has a run of its own, so that the time limit depends only on that package's tests.
     let mut weak_packages = Vec::new();
@@ -163,42 +169,15 @@ fn list_mutants(root: &Path, tool: &str, package: &str) -> Result<Vec<String>, S
     Ok(list.lines().map(str::to_owned).collect())
 }
 
-/// Replaces `copy` with the files of the working tree that Git does not ignore.
-fn copy_tree(root: &Path, copy: &Path) -> Result<(), String> {
-    let command = [
-        "git",
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-    ];
-    let names = process::run_for_stdout(root, &command)?;
+/// Creates `dir`, after removing what an earlier run left there.
+fn create_empty_dir(dir: &Path) -> Result<(), String> {
+    let describe = |error| format!("failed to replace {}: {error}", dir.display());
 
-    create_empty_dir(copy).map_err(|error| format!("{}: {error}", copy.display()))?;
-
-    for name in names.split_terminator('\0') {
-        // Git also lists a file that is deleted but still in the index.
-        let source = root.join(name);
-        if !source.exists() {
-            continue;
-        }
-
-        let destination = copy.join(name);
-        std::fs::create_dir_all(destination.with_file_name(""))
-            .and_then(|()| std::fs::copy(source, destination))
-            .map_err(|error| format!("failed to copy {name}: {error}"))?;
-    }
-
-    Ok(())
-}
-
-fn create_empty_dir(dir: &Path) -> std::io::Result<()> {
     if dir.exists() {
-        std::fs::remove_dir_all(dir)?;
+        std::fs::remove_dir_all(dir).map_err(describe)?;
     }
 
-    std::fs::create_dir_all(dir)
+    std::fs::create_dir_all(dir).map_err(describe)
 }
 
 /// Draws a sample that depends only on the seed and the names, and returns the other mutants. The shuffle of
@@ -222,20 +201,16 @@ fn test_mutants(
 ) -> Result<Value, String> {
     let output_dir = work_dir.join(package);
     let results_dir = output_dir.join("mutants.out");
+    create_empty_dir(&results_dir)?;
 
-    // The name filters of cargo-mutants 27.1 let every mutant pass that deletes a field from a struct expression.
+    // cargo-mutants 27.1 ignores its name filters for mutants that delete a field from a struct expression.
     // `--iterate` skips exactly the mutants in this file.
-    create_empty_dir(&results_dir)
-        .and_then(|()| {
-            std::fs::write(
-                results_dir.join("previously_caught.txt"),
-                skipped.join("\n"),
-            )
-        })
-        .map_err(|error| format!("{}: {error}", results_dir.display()))?;
+    let skip_list = results_dir.join("previously_caught.txt");
+    std::fs::write(&skip_list, skipped.join("\n"))
+        .map_err(|error| format!("failed to write {}: {error}", skip_list.display()))?;
 
     let mut command = process::command_without_cargo_env(tool);
-    command.current_dir(work_dir.join("tree"));
+    command.current_dir(work_dir.join(TREE_DIR));
     command.env("CARGO_TARGET_DIR", work_dir.join("build"));
     command.args(["mutants", "--in-place", "--iterate", "--cargo-arg=--tests"]);
     command.args(["--package", package]);
@@ -263,6 +238,7 @@ fn test_mutants(
         .map_err(|error| format!("failed to parse {}: {error}", path.display()))
 }
 
+/// Counts the mutants in `outcomes.json` that compiled.
 fn score(outcomes: &Value) -> Score {
     let mut score = Score::default();
 

@@ -85,30 +85,17 @@ fn report_findings(findings: &[Finding], files: usize) -> Result<(), String> {
 
 /// Returns tracked files and new files that are not ignored, so that violations show up before a commit.
 fn repository_files(root: &Path) -> Result<Vec<SourceFile>, String> {
-    let listing = command_stdout(
-        root,
-        "git",
-        &[
-            "ls-files",
-            "-z",
-            "--cached",
-            "--others",
-            "--exclude-standard",
-        ],
-    )?;
     let mut files = Vec::new();
-    for path in listing.split('\0').filter(|path| !path.is_empty()) {
-        // Skip files that are tracked but deleted in the work tree.
-        let Ok(bytes) = std::fs::read(root.join(path)) else {
-            continue;
-        };
+
+    for path in crate::working_tree::list_files(root)? {
+        let bytes = std::fs::read(root.join(&path))
+            .map_err(|error| format!("failed to read {path}: {error}"))?;
+
         if let Ok(text) = String::from_utf8(bytes) {
-            files.push(SourceFile {
-                path: path.to_owned(),
-                text,
-            });
+            files.push(SourceFile { path, text });
         }
     }
+
     Ok(files)
 }
 
