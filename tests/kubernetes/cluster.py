@@ -221,10 +221,12 @@ class Cluster:
 
     def load_image(self, name, executables, config):
         """Imports an image that has only `executables`, a map from image path to file, and their shared libraries."""
-        files = dict(executables)
+        # The loader needs its cache to find a library outside the default directories, such as that of a separate GCC.
+        files = {**executables, "etc/ld.so.cache": "/etc/ld.so.cache"}
         for executable in executables.values():
             libraries = re.findall(r"(/\S+) \(0x", run("ldd", executable, check=False).stdout)
             files.update({library.lstrip("/"): library for library in libraries})
+
         layer, archive = self.dir / "layer.tar", self.dir / "image.tar"
         with tarfile.open(layer, "w", dereference=True) as tar:
             for path, source in files.items():
