@@ -294,8 +294,12 @@ def reinstall_with_own_secrets():
     wait_for_pods(0)
     # The nodes must restore the cluster ID from their volumes.
     run("kubectl", "delete", "configmap/thalweg-cluster-id")
-    run(*NEW_CERTIFICATE, "-subj", "/CN=own", "-out", "ca.crt", "-keyout", "own-ca.key")
+
+    # Python's default context rejects a CA without this extension (RFC 5280, section 4.2.1.3).
+    key_usage = ["-addext", "keyUsage=critical,keyCertSign"]
+    run(*NEW_CERTIFICATE, *key_usage, "-subj", "/CN=own", "-out", "ca.crt", "-keyout", "own-ca.key")
     store_own_certificate(1)
+
     values = {
         "image": {"repository": IMAGE},
         "tls": {"existingSecret": "own", "subject": "CN=kafka,O=Example"},
