@@ -18,6 +18,8 @@ final class Cluster {
     private static final Duration WAIT_TIMEOUT = Duration.ofSeconds(60);
     private static final Duration POLL_INTERVAL = Duration.ofMillis(20);
     private static final Duration METADATA_PROPAGATION_TIME = Duration.ofMillis(150);
+    /** Longer than the default of the clients' {@code reconnect.backoff.max.ms}, which is one second. */
+    private static final Duration RECONNECTION_TIME = Duration.ofMillis(1500);
 
     /** A condition that is checked by sending requests. It counts as false while a request fails. */
     interface Condition {
@@ -126,6 +128,14 @@ final class Cluster {
      */
     void awaitMetadataPropagation() {
         sleep(METADATA_PROPAGATION_TIME);
+    }
+
+    /**
+     * Gives the test's clients time to reconnect to a restarted broker. Thalweg can restart within one reconnect
+     * backoff, during which a client fails its requests without sending them.
+     */
+    void awaitReconnection() {
+        sleep(RECONNECTION_TIME);
     }
 
     /** Waits until {@code condition} holds. Fails the test after a timeout, or as soon as a node exits. */

@@ -68,6 +68,7 @@ public final class ExternalClusterInstance implements ClusterInstance {
     @Override
     public void startBroker(int brokerId) {
         cluster().startBroker(cluster().node(brokerId));
+        cluster().awaitReconnection();
     }
 
     @Override
