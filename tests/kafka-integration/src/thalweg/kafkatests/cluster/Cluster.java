@@ -133,9 +133,15 @@ final class Cluster {
     /**
      * Gives the test's clients time to reconnect to a restarted broker. Thalweg can restart within one reconnect
      * backoff, during which a client fails its requests without sending them.
+     *
+     * <p>Does not wait while another broker is still stopped. A test that restarts all brokers would otherwise wait
+     * once for each, which can exceed the {@code max.poll.interval.ms} of its consumers.
      */
     void awaitReconnection() {
-        sleep(RECONNECTION_TIME);
+        boolean areAllBrokersRunning = nodes(ProcessRole.BrokerRole).stream().allMatch(Node::isRunning);
+        if (areAllBrokersRunning) {
+            sleep(RECONNECTION_TIME);
+        }
     }
 
     /** Waits until {@code condition} holds. Fails the test after a timeout, or as soon as a node exits. */
