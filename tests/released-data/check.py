@@ -7,9 +7,10 @@ import sys
 import tarfile
 from pathlib import Path
 
-from nodes import Failure, Node, free_ports, tiered_configs, wait_until
+import three_nodes
+from nodes import Failure, Node, expect, free_ports, tiered_configs, wait_until
 
-PORT_COUNT = 5
+PORT_COUNT = three_nodes.PORT_COUNT
 ORDERS = ['{"city": "oslo", "price": 1}', '{"city": "rome", "price": 2}', '{"city": "oslo", "price": 4}']
 ARCHIVE_RECORDS = [f"remote-{number}" for number in range(100)] + ["latest"]
 
@@ -31,7 +32,8 @@ def main():
         with tarfile.open(archive) as tar:
             tar.extractall(work_dir)
 
-        check_release(args.binary.resolve(), work_dir, args.ports or free_ports(PORT_COUNT))
+        check = three_nodes.check if archive.name.endswith("-three-nodes.tar.xz") else check_release
+        check(args.binary.resolve(), work_dir, args.ports or free_ports(PORT_COUNT))
         print(f"{archive.name}: ok")
 
 
@@ -132,11 +134,6 @@ def check_newer_directory_is_refused(node: Node):
 
 def read_files(directory: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-def expect(description: str, actual, expected):
-    if actual != expected:
-        raise Failure(f"{description}: expected {expected}, but found {actual}")
 
 
 if __name__ == "__main__":

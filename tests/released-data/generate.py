@@ -1,17 +1,19 @@
 #!/usr/bin/env python3
-"""Writes `VERSION.tar.xz` beside this script: data directories and an object store, as the given release leaves them.
+"""Writes an archive beside this script: data directories and an object store, as the given release leaves them.
 
 `check.py` must keep passing for the archives of all earlier releases. Add data here, but do not change or remove any.
 """
 
 import argparse
 import json
+import subprocess
 import sys
 import tarfile
 import tempfile
 from pathlib import Path
 
-from nodes import Failure, Node, free_ports, tiered_configs, wait_until
+import three_nodes
+from nodes import Failure, Node, config_options, free_ports, tiered_configs, wait_until
 
 ARCHIVED_DIRS = ["source", "main", "store"]
 MAX_ARCHIVE_BYTES = 256 << 10
@@ -20,21 +22,30 @@ MAX_ARCHIVE_BYTES = 256 << 10
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path, help="the release's thalweg, with thalweg-sql beside it")
-    binary = parser.parse_args().binary.resolve()
+    parser.add_argument("--three-nodes", action="store_true", help="write VERSION-three-nodes.tar.xz, not VERSION.tar.xz")
+    args = parser.parse_args()
+    binary = args.binary.resolve()
+    version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[1]
 
     with tempfile.TemporaryDirectory() as temporary_dir:
         work_dir = Path(temporary_dir)
-        version = write_data(binary, work_dir)
-        check_has_no_machine_paths(work_dir, [work_dir, binary.parent])
+        if args.three_nodes:
+            three_nodes.write(binary, work_dir, free_ports(three_nodes.PORT_COUNT))
+            paths = archived_paths(work_dir, three_nodes.ARCHIVED_DIRS)
+            archive = Path(__file__).parent / f"{version}-three-nodes.tar.xz"
+        else:
+            write_data(binary, work_dir)
+            paths = archived_paths(work_dir, ARCHIVED_DIRS)
+            archive = Path(__file__).parent / f"{version}.tar.xz"
 
-        archive = Path(__file__).parent / f"{version}.tar.xz"
-        write_archive(work_dir, archive)
+        check_has_no_machine_paths(work_dir, paths, [work_dir, binary.parent])
+        write_archive(work_dir, paths, archive)
 
     print(f"wrote {archive}: {archive.stat().st_size} bytes")
 
 
-def write_data(binary: Path, work_dir: Path) -> str:
-    """Runs two clusters, of which `main` mirrors `source`. Returns the version of `binary`."""
+def write_data(binary: Path, work_dir: Path):
+    """Runs two clusters, of which `main` mirrors `source`."""
     ports = free_ports(5)
     main_configs = tiered_configs("main/") | {
         "thalweg.sql.listen": f"127.0.0.1:{ports[4]}",
@@ -60,8 +71,6 @@ def write_data(binary: Path, work_dir: Path) -> str:
             wait_until("the node has written a metadata snapshot", lambda: has_metadata_snapshot(node))
 
         crash_with_records_in_write_ahead_file(source)
-
-    return node.run_offline("--version").split()[1]
 
 
 def write_records_and_groups(node: Node):
@@ -114,14 +123,7 @@ def write_mirror(source: Node, node: Node):
 
     node.run("mirror", "create", "standby", "--source", source.address, "--topics", "events", "--yes")
 
-    def is_verified():
-        try:
-            node.run("mirror", "verify", "standby")
-        except Failure:
-            return False
-        return True
-
-    wait_until("the mirror has caught up", is_verified)
+    wait_until("the mirror has caught up", lambda: node.succeeds("mirror", "verify", "standby"))
 
 
 def write_sql(node: Node):
@@ -158,20 +160,16 @@ def crash_with_records_in_write_ahead_file(source: Node):
         raise Failure("the last records reached their segments before the crash; try again")
 
 
-def config_options(configs: list[str]) -> list[str]:
-    return [f"--config={config}" for config in configs]
-
-
-def archived_paths(work_dir: Path) -> list[Path]:
+def archived_paths(work_dir: Path, directories: list[str]) -> list[Path]:
     paths = []
-    for name in ARCHIVED_DIRS:
+    for name in directories:
         paths.append(work_dir / name)
         paths.extend(sorted((work_dir / name).rglob("*")))
     return paths
 
 
-def check_has_no_machine_paths(work_dir: Path, machine_paths: list[Path]):
-    for path in filter(Path.is_file, archived_paths(work_dir)):
+def check_has_no_machine_paths(work_dir: Path, paths: list[Path], machine_paths: list[Path]):
+    for path in filter(Path.is_file, paths):
         contents = path.read_bytes()
 
         for machine_path in machine_paths:
@@ -179,7 +177,7 @@ def check_has_no_machine_paths(work_dir: Path, machine_paths: list[Path]):
                 raise Failure(f"{path.relative_to(work_dir)} contains the path {machine_path}")
 
 
-def write_archive(work_dir: Path, archive: Path):
+def write_archive(work_dir: Path, paths: list[Path], archive: Path):
     """Fails if `archive` exists, because the data of a published release must never change."""
 
     def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -188,7 +186,7 @@ def write_archive(work_dir: Path, archive: Path):
         return entry
 
     with tarfile.open(archive, "x:xz") as tar:
-        for path in archived_paths(work_dir):
+        for path in paths:
             tar.add(path, path.relative_to(work_dir), recursive=False, filter=without_owner)
 
     size = archive.stat().st_size

@@ -1,4 +1,4 @@
-"""Starts the single-node clusters whose data directories are in an archive, and runs commands against them."""
+"""Starts the nodes whose data directories are in an archive, and runs commands against them."""
 
 import json
 import socket
@@ -37,10 +37,14 @@ class Failure(Exception):
 
 
 class Node:
-    """A cluster of one node, which keeps its data in `work_dir/name`. As a context manager, it runs the node."""
+    """A node, which keeps its data in `work_dir/name`. As a context manager, it runs the node.
+
+    It is a cluster of its own, unless `configs` name other voters. `ports` are those for clients, for controllers and,
+    optionally, for clients that log in.
+    """
 
     def __init__(self, binary: Path, work_dir: Path, name: str, ports: list[int], configs: dict):
-        client_port, controller_port = ports
+        client_port, controller_port = ports[:2]
         self.binary = binary
         self.work_dir = work_dir
         self.data_dir = work_dir / name
@@ -52,18 +56,22 @@ class Node:
         properties = COMMON_CONFIGS | configs
         properties["log.dirs"] = name
         properties["listeners"] = f"PLAINTEXT://{self.address},CONTROLLER://127.0.0.1:{controller_port}"
-        properties["controller.quorum.voters"] = f"1@127.0.0.1:{controller_port}"
+        properties.setdefault("controller.quorum.voters", f"1@127.0.0.1:{controller_port}")
+        if len(ports) > 2:
+            self.login_address = f"127.0.0.1:{ports[2]}"
+            properties["listeners"] += f",SASL_PLAINTEXT://{self.login_address}"
+            properties["listener.security.protocol.map"] = (
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT"
+            )
 
         lines = [f"{key}={value}\n" for key, value in properties.items()]
         (work_dir / self.config_file).write_text("".join(lines))
 
     def __enter__(self):
-        command = [self.binary, "server", "--config", self.config_file]
-        with self.log_path.open("w") as log:
-            self.process = subprocess.Popen(command, cwd=self.work_dir, stdout=log, stderr=log)
+        self.start()
 
         try:
-            wait_until(f"{self.log_path} says that the node is ready", self._is_ready)
+            self.wait_until_ready()
         except Failure:
             self.kill()
             raise
@@ -72,12 +80,20 @@ class Node:
     def __exit__(self, error_type, *_):
         if error_type is not None:
             self.kill()
-        elif self.process is not None:
-            self._stop()
+        else:
+            self.stop()
 
-    def format(self):
-        """Formats the data directory for a new cluster."""
-        cluster_id = self.run_offline("storage", "random-uuid").strip()
+    def start(self):
+        command = [self.binary, "server", "--config", self.config_file]
+        with self.log_path.open("w") as log:
+            self.process = subprocess.Popen(command, cwd=self.work_dir, stdout=log, stderr=log)
+
+    def wait_until_ready(self):
+        wait_until(f"{self.log_path} says that the node is ready", self._is_ready)
+
+    def format(self, cluster_id: str | None = None):
+        """Formats the data directory, by default for a new cluster."""
+        cluster_id = cluster_id or self.run_offline("storage", "random-uuid").strip()
         self.run_offline("storage", "format", f"--cluster-id={cluster_id}", "--config", self.config_file)
 
     def kill(self):
@@ -90,6 +106,13 @@ class Node:
     def run(self, *args: str, stdin: str = "") -> str:
         """Runs a command against this node, and returns its output."""
         return self.run_offline(*args, "--bootstrap", self.address, stdin=stdin)
+
+    def succeeds(self, *args: str) -> bool:
+        try:
+            self.run(*args)
+        except Failure:
+            return False
+        return True
 
     def run_offline(self, *args: str, stdin: str = "") -> str:
         """Runs a command in the working directory, and returns its output."""
@@ -123,7 +146,11 @@ class Node:
 
         return any(line.startswith("ready") for line in log.splitlines())
 
-    def _stop(self):
+    def stop(self):
+        """Shuts the node down cleanly, unless it has been killed."""
+        if self.process is None:
+            return
+
         self.process.terminate()
         try:
             status = self.process.wait(DEADLINE_SECONDS)
@@ -146,6 +173,15 @@ def tiered_configs(key_prefix: str) -> dict:
         "remote.log.manager.task.interval.ms": 200,
         "thalweg.backup.interval.ms": 0,
     }
+
+
+def config_options(configs: list[str]) -> list[str]:
+    return [f"--config={config}" for config in configs]
+
+
+def expect(description: str, actual, expected):
+    if actual != expected:
+        raise Failure(f"{description}: expected {expected}, but found {actual}")
 
 
 def free_ports(count: int) -> list[int]:

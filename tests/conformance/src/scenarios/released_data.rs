@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 /// The number of ports that the script's nodes need.
-const PORT_COUNT: usize = 5;
+const PORT_COUNT: usize = 9;
 /// Longer than the script's own deadlines, so that it reports what it was waiting for.
 const SCRIPT_DEADLINE: Duration = Duration::from_secs(240);
 
