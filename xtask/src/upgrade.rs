@@ -7,8 +7,8 @@ use conformance::external_tools::cache::{self, CacheKey};
 use conformance::harness::target_dir;
 use std::path::Path;
 
-/// The commit to upgrade from. It stands in for the previous release until there is one.
-const OLDEST_SUPPORTED_COMMIT: &str = "d87f080c";
+/// The release to upgrade from.
+const OLDEST_SUPPORTED_COMMIT: &str = "79b04e963";
 
 pub(crate) fn run(root: &Path, options: &[&str]) -> Result<(), String> {
     let install = |dir: &Path| build_old_node(root, dir).map_err(TestError::Failed);
