@@ -19,6 +19,9 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The linters check only the files that were added after a certain commit.
+          fetch-depth: 0
       - uses: ./.github/actions/test-runtimes
       - run: .ci/run
 

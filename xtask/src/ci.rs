@@ -4,7 +4,7 @@
 use crate::cargo::BuildReport;
 use crate::steps::StepRunner;
 use crate::{
-    bench, book, crate_cache, dependency_policy, prerequisites, published_crates, test_suite,
+    bench, book, crate_cache, dependency_policy, lint, prerequisites, published_crates, test_suite,
 };
 use std::path::Path;
 
@@ -57,6 +57,7 @@ fn run_static_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     let xtask = std::env::current_exe()
         .map_err(|error| format!("failed to get the path of xtask: {error}"))?;
     steps.run("tidy", &[&xtask.display().to_string(), "tidy"])?;
+    lint::run(steps)?;
 
     dependency_policy::check(steps, &["bans", "licenses", "sources"])
 }

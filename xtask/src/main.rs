@@ -16,6 +16,7 @@ mod fuzz;
 mod kafka_release;
 mod kafka_tests;
 mod kubernetes;
+mod lint;
 mod mutants;
 mod nightly;
 mod package;
@@ -40,7 +41,7 @@ use steps::StepRunner;
 const USAGE: &str = "\
 usage: cargo xtask TASK [ARGUMENT..]
 
-  every commit:     test, ci, tidy, libraries
+  every commit:     test, ci, tidy, lint, libraries
   long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, rust-client, engines, object-stores,
                     certificates, containers, kubernetes, claims, mutants
   comparisons:      diff, migration, kafka-tests, kafka-release, sql-diff, view-diff, view-tpch, bench,
@@ -51,7 +52,7 @@ usage: cargo xtask TASK [ARGUMENT..]
 
 CONTRIBUTING.md describes each task.";
 
-const TASKS_WITHOUT_ARGUMENTS: [&str; 10] = [
+const TASKS_WITHOUT_ARGUMENTS: [&str; 11] = [
     "advisories",
     "book",
     "ci",
@@ -59,6 +60,7 @@ const TASKS_WITHOUT_ARGUMENTS: [&str; 10] = [
     "kafka-release",
     "kubernetes",
     "libraries",
+    "lint",
     "macos",
     "peers",
     "workflows",
@@ -105,6 +107,7 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "test" => test_suite::run(root, args),
         "ci" => ci::run(root),
         "tidy" => tidy::run(root, args),
+        "lint" => lint::run(&steps),
         "libraries" => published_crates::check(&steps).map(drop),
 
         "nightly" => nightly::run(root, &words),

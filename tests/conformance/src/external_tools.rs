@@ -344,6 +344,17 @@ fn install_conda_package(manifest: &Path, package: &str, dir: &Path) -> Result<(
     skip_on_error(run(&mut command, FETCH_DEADLINE), package)
 }
 
+/// Returns `ruff`, `mypy` or `shellcheck`.
+pub fn python_linter(name: &str) -> Result<PathBuf, TestError> {
+    let python = python_venv("linters", "lint/requirements.txt", "the linters")?;
+    Ok(python.with_file_name(name))
+}
+
+/// Returns a directory with ESLint's configuration, and with ESLint and TypeScript in `node_modules`.
+pub fn javascript_linters_dir() -> Result<PathBuf, TestError> {
+    npm_project("lint")
+}
+
 /// Returns the script that starts Azurite, an Azure Blob Storage emulator.
 pub fn azurite_script() -> Result<PathBuf, TestError> {
     let modules = npm_modules("stores", &["--omit=optional"])?;
