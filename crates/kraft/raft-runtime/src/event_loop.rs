@@ -27,6 +27,7 @@ use raft::{
 };
 use record::{BatchView, Batches};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use telemetry::HardLimit;
 use types::{AwaitedOffset, MonotonicTime, NodeId, Offset, TopicPartition};
 
@@ -402,6 +403,8 @@ impl MetadataQuorum {
     /// Publishes the quorum's status. If the leader has changed, also wakes up those who wait for one.
     fn update_status(&self, inner: &mut LockedQuorumState) {
         *self.committed_position.lock() = inner.quorum.committed_position();
+        self.has_been_voter
+            .fetch_or(self.is_voter(), Ordering::Relaxed);
 
         let status = super::QuorumStatus::from_quorum(&inner.quorum, self.node, &inner.nodes);
         let leader = status.leader;

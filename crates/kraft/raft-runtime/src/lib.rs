@@ -67,6 +67,7 @@ use raft::{EpochEnd, Quorum, RaftInput, RaftOutput, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use telemetry::Metrics;
 use tokio::sync::Notify;
@@ -147,6 +148,8 @@ pub struct MetadataQuorum {
     publisher: MetadataPublisher,
     /// A copy of the Raft state, as of the last event that the Raft state machine processed.
     status: ArcSwap<QuorumStatus>,
+    /// Whether `status` has listed this node as a voter since the process started.
+    has_been_voter: AtomicBool,
     /// Notified when the leader in `status` changes or becomes unknown.
     leader_changed: Notify,
     peer_failures: PeerFailures,
@@ -219,6 +222,7 @@ impl MetadataQuorum {
             snapshot_download: Mutex::new(None),
             publisher: MetadataPublisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
+            has_been_voter: AtomicBool::new(false),
             leader_changed: Notify::new(),
             peer_failures: PeerFailures::default(),
             activity: QuorumActivity::new(deps.clock.monotonic()),
@@ -592,6 +596,11 @@ impl MetadataQuorum {
 
         let is_static = status.kraft_version == 0;
         is_static || voter.directory_id == self.directory_id
+    }
+
+    /// Returns whether this node has been a voter at any time since it started.
+    pub fn has_been_voter(&self) -> bool {
+        self.has_been_voter.load(Ordering::Relaxed) || self.is_voter()
     }
 
     /// Returns the kraft.version level, which is 1 for a dynamic quorum.

@@ -7,7 +7,7 @@
 //! | `/healthz` | a log directory is offline |
 //! | `/healthz/services` | a service process is down |
 //! | `/readyz` | the node does not serve clients, or the cluster has too few brokers to create the offsets topic |
-//! | `/readyz/in-sync` | the node does not serve clients, or is missing from an ISR or, as a controller, the voters |
+//! | `/readyz/in-sync` | the node does not serve clients, or is missing from an ISR, or is a controller that has not become a voter |
 //!
 //! `/readyz/in-sync` never waits for another broker to start, because an orchestrator may start that broker only after
 //! this one is ready.
@@ -223,7 +223,9 @@ async fn in_sync_readiness(State(node): State<Arc<MonitoredNode>>) -> Result<Res
 /// Replicas that a reassignment is adding do not count, because their partitions are fully replicated without them.
 /// Offline partitions do not count either, because a replica cannot catch up without a leader.
 fn out_of_sync_reason(context: &NodeContext) -> Option<String> {
-    if context.config.roles.controller && !context.quorum.is_voter() {
+    // The quorum does not wait for a voter that the operator has removed. If the restarts did, two such nodes would
+    // each block the other's restart without its controller role.
+    if context.config.roles.controller && !context.quorum.has_been_voter() {
         return Some("not a voter of the metadata quorum".to_owned());
     }
 

@@ -819,7 +819,7 @@ async fn log_loading_workers_are_limited_by_thread_config_and_number_of_logs() {
 }
 
 /// Sends a GET request and returns the status line and body.
-fn http_get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
+pub(crate) fn http_get(address: std::net::SocketAddr, path: &str) -> Option<(String, String)> {
     let mut stream = std::net::TcpStream::connect(address).ok()?;
     stream
         .set_read_timeout(Some(EVENT_TIMEOUT))

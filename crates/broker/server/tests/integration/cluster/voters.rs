@@ -4,6 +4,7 @@ use super::nodes::{Cluster, QuorumLayout, wait_until};
 use crate::cluster::{
     connect_client, consume_values, create_topic, produce, setup_topic_and_producer,
 };
+use crate::recovery::http_get;
 use client::{Admin, QuorumDescription, QuorumReplica};
 use std::collections::BTreeMap;
 
@@ -275,7 +276,10 @@ async fn controller_with_replaced_disk_auto_joins_the_quorum_again() {
 /// lets it rejoin immediately (KAFKA-19850).
 #[tokio::test]
 async fn removed_controller_does_not_auto_join_again() {
-    let configs = [("controller.quorum.auto.join.enable", "true")];
+    let configs = [
+        ("controller.quorum.auto.join.enable", "true"),
+        ("thalweg.metrics.listen", "127.0.0.1:0"),
+    ];
     let mut cluster = Cluster::start_with_quorum("stays-out", 3, QuorumLayout::Dynamic, &configs);
     cluster.wait_ready().await;
     let admin = Admin::new(connect_client(&cluster).await);
@@ -290,6 +294,20 @@ async fn removed_controller_does_not_auto_join_again() {
         admin.remove_controller(voter).await.is_ok()
     })
     .await;
+
+    // Once it has a newer topic, node 3 knows of its removal. It must not hold up the restarts of the other nodes.
+    create_topic(admin.client(), "newer", 1).await;
+    wait_until("node 3 has the topic", async || {
+        cluster.log_dir_contains_file(3, "newer-0")
+    })
+    .await;
+    let metrics = cluster.running_node(3).metrics_addr();
+    let metrics = metrics.expect("the node should have a metrics listener");
+    wait_until("node 3 counts as in sync", async || {
+        http_get(metrics, "/readyz/in-sync").is_some_and(|(_, body)| body == "ready\n")
+    })
+    .await;
+
     cluster.stop(3).await;
     cluster.start_node(3);
     cluster.wait_ready().await;
