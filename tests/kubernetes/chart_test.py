@@ -20,7 +20,7 @@ import urllib.request
 from pathlib import Path
 
 import gitops
-from cluster import DEADLINE_SECONDS, NEW_CERTIFICATE, NODE_ADDRESS, ZONE, Cluster, apply, get, run, wait_until
+from cluster import DEADLINE_SECONDS, NEW_CERTIFICATE, NODE, NODE_ADDRESS, ZONE, Cluster, apply, get, run, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
 CHART = "thalweg-0.1.0.tgz"
@@ -221,7 +221,49 @@ def block_restart_on_a_lagging_replica():
     assert "disruption budget" in run("kubectl", "create", url, "--filename=-", stdin=eviction, check=False).stderr
     assert all(pod_ids()[node] == before[node]["metadata"]["uid"] for node in [0, 1]), "a second node restarted"
     filter_replication("-D", address, "REJECT")
-    run("kubectl", "rollout", "status", "statefulset/thalweg")
+    wait_for_restart(before)
+
+
+def wait_for_restart(before):
+    old_ids = {pod["metadata"]["uid"] for pod in before.values()}
+    wait_until("every node has a new pod", lambda: not old_ids & set(pod_ids().values()))
+    wait_for_pods(3)
+    check_members(3, 3)
+
+
+def restart_while_node_0_is_down():
+    """Kubernetes' own rolling update would stop node 2, because it waits only for higher ordinals."""
+    before = pods()
+    healthy = {node: before[node]["metadata"]["uid"] for node in [1, 2]}
+
+    # The next pod of node 0 cannot be scheduled.
+    run("kubectl", "cordon", NODE)
+    run("kubectl", "delete", "pod/thalweg-0")
+    wait_until("node 0 has a pending pod", lambda: 0 in pod_ids())
+    pending = pod_ids()[0]
+
+    guide("Restart the nodes")
+    wait_until("the pending pod is replaced", lambda: pod_ids().get(0) not in [None, pending])
+    log = ["kubectl", "logs", "deployment/thalweg-restarts", "--tail=2"]
+    expected = "replacing pod thalweg-0\nwaiting: pod thalweg-0 is not ready"
+    wait_until("the restart waits for node 0", lambda: expected in run(*log).stdout)
+    assert healthy.items() <= pod_ids().items(), "a healthy node restarted"
+    assert not any("deletionTimestamp" in pods()[node]["metadata"] for node in healthy), "a healthy node is stopping"
+
+    run("kubectl", "uncordon", NODE)
+    wait_for_restart(before)
+
+
+def repair_a_stopped_cluster():
+    """No pod becomes ready before a second one has the repaired configuration."""
+    values = ["--reset-then-reuse-values", "--set", "upgrade.precondition=none"]
+    broken = ["--no-hooks", "--set", "config.log\\.segment\\.bytes=invalid"]
+    run("helm", "upgrade", "thalweg", CHART, *values, *broken)
+    run("kubectl", "delete", "pods", "--selector=app.kubernetes.io/component=node")
+    wait_until("all pods are broken", lambda: [is_ready(pod) for pod in pods().values()] == [False] * 3)
+
+    upgrade("config.log\\.segment\\.bytes=1073741824")
+    assert all(map(is_ready, pods().values())), "the upgrade ended before the pods were ready"
     check_members(3, 3)
 
 
@@ -233,6 +275,9 @@ def scale_out():
     assert '"topic":"orders"' in admin("cluster", "log-dirs", "4", "--output=json").stdout
     upgrade("controllers=5")
     check_members(5, 5)
+    # Two removed voters keep running until they restart as brokers.
+    upgrade("controllers=3")
+    check_members(5, 3)
 
 
 def scale_in():
@@ -461,12 +506,14 @@ def test_helm():
     generated, load = identity(), Load()
     step(change_configuration)
     step(block_restart_on_a_lagging_replica)
+    step(restart_while_node_0_is_down)
     for action in [scale_out, scale_in, reuse_a_volume_and_roll_back, replace_a_volume]:
         step(action)
     load.stop()
     load.verify()
     restarts = {node: pod["status"]["containerStatuses"][0]["restartCount"] for node, pod in pods().items()}
     assert not any(restarts.values()), f"nodes crashed: {restarts}"
+    step(repair_a_stopped_cluster)
     step(start_node_0_alone_and_empty)
     assert identity() == generated, "an upgrade changed the cluster ID, the password or the CA"
     step(reinstall_with_own_secrets)

@@ -8,7 +8,7 @@ import json
 
 from cluster import DEADLINE_SECONDS, apply, get, run, wait_until
 
-PRUNED_KINDS = "configmaps,secrets,services,statefulsets,persistentvolumeclaims"
+PRUNED_KINDS = "configmaps,secrets,services,deployments,statefulsets,persistentvolumeclaims"
 
 
 class HookFailed(Exception):
@@ -25,8 +25,12 @@ def sync(release, chart, values):
     apply(*resources)
     prune(release, resources)
     for found in resources:
-        if found["kind"] == "StatefulSet":
+        if found["kind"] == "Deployment":
             run("kubectl", "rollout", "status", reference(found), f"--timeout={DEADLINE_SECONDS}s")
+        elif found["kind"] == "StatefulSet":
+            # With the strategy OnDelete, a StatefulSet is healthy even if its pods are outdated.
+            ready = f"--for=jsonpath={{.status.readyReplicas}}={found['spec']['replicas']}"
+            run("kubectl", "wait", ready, reference(found), f"--timeout={DEADLINE_SECONDS}s")
 
     run_hooks(objects, {"post-install", "post-upgrade"})
 

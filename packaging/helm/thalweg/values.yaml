@@ -131,7 +131,8 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# The pods of the hooks and of `helm test`. Disable sidecar injection here, because a Job must exit.
+# The pods of the hooks, of `helm test` and of the Deployment that restarts the nodes.
+# Disable sidecar injection here, because a Job must exit.
 hooks:
   podLabels: {}
   podAnnotations: {}

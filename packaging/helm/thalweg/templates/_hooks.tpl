@@ -29,7 +29,7 @@ spec:
 {{- end }}
 
 {{/* The spec of a pod that runs one command. Takes a dict with `root`, the command's `args`, the names of its
-     `volumes` in thalweg.volumeTable, and optionally `env`. */}}
+     `volumes` in thalweg.volumeTable, and optionally `env`, the suffix of its `account` and a `restartPolicy`. */}}
 {{- define "thalweg.commandPod" -}}
 {{- $values := .root.Values -}}
 {{ include "thalweg.pod" .root }}
@@ -39,11 +39,11 @@ tolerations: {{ toJson $values.tolerations }}
 affinity: {nodeAffinity: {{ toJson . }}}
 {{- end }}
 {{- if has "token" .volumes }}
-serviceAccountName: {{ include "thalweg.name" .root }}-hooks
+serviceAccountName: {{ include "thalweg.name" .root }}-{{ .account | default "hooks" }}
 {{- else }}
 serviceAccountName: {{ include "thalweg.serviceAccount" .root }}
 {{- end }}
-restartPolicy: Never
+restartPolicy: {{ .restartPolicy | default "Never" }}
 containers:
   - name: thalweg
     {{- include "thalweg.container" .root | nindent 4 }}

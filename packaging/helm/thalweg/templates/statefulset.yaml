@@ -19,10 +19,11 @@ spec:
   {{- with $pool.firstId }}
   ordinals: {start: {{ int . }}}
   {{- end }}
-  # After an outage, no pod can become ready until a majority of the controllers runs. Updates still replace one pod at
-  # a time, and wait until it is ready.
+  # After an outage, no pod can become ready until a majority of the controllers runs.
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate}
+  # With that policy, a RollingUpdate waits only for the pods with higher ordinals, so it would stop a second pod while
+  # one is down. The Deployment in restarts.yaml replaces the pods instead.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {{ toJson $selector }}
   template:
@@ -77,7 +78,7 @@ spec:
             httpGet: {path: /healthz, port: metrics}
             timeoutSeconds: 10
             failureThreshold: 6
-          # Rolling updates and the disruption budget wait for this probe.
+          # Rolling restarts and the disruption budget wait for this probe.
           readinessProbe:
             httpGet: {path: /readyz/in-sync, port: metrics}
             periodSeconds: 2

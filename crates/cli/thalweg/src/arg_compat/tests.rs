@@ -335,7 +335,7 @@ fn every_command_has_valid_examples() {
 #[test]
 fn every_command_has_json_output() {
     const KAFKA_FORMAT: &str = "prints what Kafka's tool prints";
-    const EXEMPT: [(&str, &str); 12] = [
+    const EXEMPT: [(&str, &str); 13] = [
         (
             "thalweg server",
             "runs until it is stopped, and has --log-format json",
@@ -348,6 +348,10 @@ fn every_command_has_json_output() {
         (
             "thalweg kubernetes preflight",
             "is a hook of the Helm chart",
+        ),
+        (
+            "thalweg kubernetes restart",
+            "restarts the pods of the Helm chart",
         ),
         ("thalweg kafka-tool acls", KAFKA_FORMAT),
         ("thalweg kafka-tool configs", KAFKA_FORMAT),

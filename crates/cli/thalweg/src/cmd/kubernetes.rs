@@ -1,11 +1,12 @@
-//! `thalweg kubernetes`: the init container and the hooks of the Helm chart in `packaging/helm/thalweg`. They are
-//! commands because the image has no shell. They are hidden because only the chart runs them.
+//! `thalweg kubernetes`: the init container, hooks and restarts of the Helm chart in `packaging/helm/thalweg`. They
+//! are commands because the image has no shell. They are hidden because only the chart runs them.
 
 mod api;
 mod preflight;
 mod prepare;
 mod release;
 mod resize;
+mod restart;
 mod retry;
 mod secrets;
 
@@ -21,6 +22,8 @@ pub(crate) enum KubernetesCommand {
     Preflight(preflight::PreflightArgs),
     /// Before an upgrade: move replicas and voters off the nodes that it removes
     Drain(resize::DrainArgs),
+    /// Replace the pods whose template has changed, without stopping one while another is down
+    Restart(restart::RestartArgs),
     /// After an install or upgrade: wait for the nodes, unregister removed ones, and set the password and minimum ISR
     Finish(resize::FinishArgs),
 }
@@ -32,6 +35,7 @@ pub(crate) fn run(command: &KubernetesCommand) -> Result<(), Failure> {
         KubernetesCommand::Drain(args) => {
             client_command(args.size.connection.verbose, resize::drain(args))
         }
+        KubernetesCommand::Restart(args) => client_command(0, restart::run(args)),
         KubernetesCommand::Finish(args) => {
             client_command(args.size.connection.verbose, resize::finish(args))
         }

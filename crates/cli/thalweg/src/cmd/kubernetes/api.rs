@@ -4,7 +4,7 @@ use cli_common::output::Failure;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode};
 use network::{TlsClient, TlsSettings};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -52,6 +52,14 @@ impl KubernetesApi {
         format!("/api/v1/namespaces/{}/{resource}", self.namespace)
     }
 
+    /// Returns the path of a StatefulSet in the pod's namespace.
+    pub(super) fn stateful_set(&self, name: &str) -> String {
+        format!(
+            "/apis/apps/v1/namespaces/{}/statefulsets/{name}",
+            self.namespace
+        )
+    }
+
     /// Returns the object at `path`, or `None` if it does not exist.
     pub(super) async fn get(&self, path: &str) -> Result<Option<Value>, Failure> {
         self.send(Method::GET, path, String::new(), StatusCode::NOT_FOUND)
@@ -78,6 +86,42 @@ impl KubernetesApi {
                 "{path} was changed concurrently: try again"
             ))),
         }
+    }
+
+    /// Deletes a pod. Fails if the pod of that name no longer has this `uid`.
+    pub(super) async fn delete_pod(&self, name: &str, uid: &str) -> Result<(), Failure> {
+        let path = format!("{}/{name}", self.collection("pods"));
+        let options =
+            json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
+
+        self.send(
+            Method::DELETE,
+            &path,
+            options.to_string(),
+            StatusCode::NOT_FOUND,
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Like [`KubernetesApi::delete_pod`], but also fails if the pod's disruption budget is used up.
+    pub(super) async fn evict_pod(&self, name: &str, uid: &str) -> Result<(), Failure> {
+        let path = format!("{}/{name}/eviction", self.collection("pods"));
+        let eviction = json!({
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": name},
+            "deleteOptions": {"preconditions": {"uid": uid}},
+        });
+
+        self.send(
+            Method::POST,
+            &path,
+            eviction.to_string(),
+            StatusCode::NOT_FOUND,
+        )
+        .await
+        .map(drop)
     }
 
     /// Returns the response's body, or `None` if its status is `tolerated`.

@@ -9,7 +9,7 @@
 //! a broker by listing its directories, and leave any other value, such as an operator's `*`, alone.
 
 use super::release::{Release, ReleaseArgs};
-use crate::cmd::kubernetes::retry::RETRY_INTERVAL;
+use super::retry::retry;
 use admin_tools::HealthFinding;
 use admin_tools::plan::{ClusterLoad, ExecutionOptions, Schedule, plan_drain};
 use clap::Args;
@@ -21,7 +21,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::Instant;
 
 const CORDON_CONFIG: &str = "cordoned.log.dirs";
 const MIN_ISR_CONFIG: &str = "min.insync.replicas";
@@ -29,7 +28,7 @@ const TRANSACTION_TOPIC: &str = "__transaction_state";
 const SHARE_TOPIC: &str = "__share_group_state";
 /// How long `drain` waits for a healthy cluster, or for the quorum to accept a change.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long `finish` waits for the pods. It covers the rolling restart that runs at the same time.
+/// How long `finish` waits for the nodes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// The requested size of a cluster.
@@ -234,28 +233,6 @@ async fn set_password(admin: &Admin, user: &str, password: &str) -> Result<(), F
         admin.set_scram_password(user, hash, password).await?;
     }
     Ok(())
-}
-
-/// Repeats `attempt` until it succeeds or `timeout` has passed, and prints each new reason for waiting.
-async fn retry<T>(
-    timeout: Duration,
-    attempt: impl AsyncFn() -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let deadline = Instant::now() + timeout;
-    let mut reported = String::new();
-
-    loop {
-        match attempt().await {
-            Err(Failure::Message(reason)) if Instant::now() < deadline => {
-                if reason != reported {
-                    print_line(format_args!("waiting: {reason}"))?;
-                    reported = reason;
-                }
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
-            outcome => return outcome,
-        }
-    }
 }
 
 async fn check_health(admin: &Admin) -> Result<(), Failure> {
