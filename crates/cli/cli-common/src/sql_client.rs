@@ -16,9 +16,12 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The maximum size of a response that is not streamed. An error repeats its statement, which may have 16 MiB.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
+/// How long a request may make no progress, unless it runs a statement that the user has written.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Looks up a client config, such as `ssl.truststore.location`.
 pub type ConfigLookup<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
@@ -143,8 +146,15 @@ impl SqlServer {
         request: &Value,
         line_bytes_max: usize,
     ) -> Result<StatementResponse, StatementError> {
+        // A query may have no row to send for any length of time.
+        let stall_timeout = None;
         let body = self
-            .send(Method::POST, "/statement", request.to_string())
+            .send(
+                Method::POST,
+                "/statement",
+                request.to_string(),
+                stall_timeout,
+            )
             .await?;
 
         let mut lines = LineReader {
@@ -169,7 +179,12 @@ impl SqlServer {
     pub async fn list(&self, statements: &str) -> Result<Value, StatementError> {
         let request = serde_json::json!({"ksql": statements});
         let body = self
-            .send(Method::POST, "/ksql", request.to_string())
+            .send(
+                Method::POST,
+                "/ksql",
+                request.to_string(),
+                Some(STALL_TIMEOUT),
+            )
             .await?;
 
         let text = self.read_all(body).await?;
@@ -190,7 +205,9 @@ impl SqlServer {
     }
 
     async fn info(&self) -> Result<Value, StatementError> {
-        let body = self.send(Method::GET, "/info", String::new()).await?;
+        let body = self
+            .send(Method::GET, "/info", String::new(), Some(STALL_TIMEOUT))
+            .await?;
         let mut response = parse_object(&self.read_all(body).await?).unwrap_or_default();
         Ok(response["KsqlServerInfo"].take())
     }
@@ -209,6 +226,7 @@ impl SqlServer {
         method: Method,
         path: &str,
         body: String,
+        stall_timeout: Option<Duration>,
     ) -> Result<Incoming, StatementError> {
         let mut request = Request::builder()
             .method(method)
@@ -225,7 +243,7 @@ impl SqlServer {
         }
         let request = request.body(body).map_err(|error| self.error(error))?;
 
-        let http = HttpClient::<String>::new(self.tls.clone());
+        let http = HttpClient::<String>::new(self.tls.clone(), stall_timeout);
         let response = http.send(request).await;
         let response = response.map_err(|error| StatementError {
             is_unreachable: matches!(error, HttpError::Connect(_)),

@@ -2,6 +2,8 @@
 //!
 //! It never follows a redirect, so only the configured host is contacted.
 
+mod socket;
+
 use crate::dial::{DialOptions, dial};
 use crate::name_cache::NameCache;
 use bytes::Bytes;
@@ -10,17 +12,14 @@ use hyper::body::{Body, Incoming};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use socket::{HttpSocket, enable_keepalive};
 use std::error::Error;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tls::{TlsClient, TlsSocket};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tls::TlsClient;
 use tokio::time::Instant;
 use tokio_util::either::Either;
 use tower_service::Service;
@@ -84,17 +83,24 @@ pub struct HttpClient<B>(Client<Connector, B>);
 
 impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + Unpin + 'static> HttpClient<B> {
     /// Creates a client. Without `tls`, requests to `https://` URLs fail.
+    ///
+    /// A request, or the body of its response, fails once no byte has moved in either direction for `stall_timeout`.
+    /// Pass `None` only if the server may stay silent for any time. TCP keepalive then still detects a dead connection.
     #[must_use]
-    pub fn new(tls: Option<Arc<TlsClient>>) -> Self {
-        Self::with_connect_timeout(tls, HttpTimeouts::default().connect)
+    pub fn new(tls: Option<Arc<TlsClient>>, stall_timeout: Option<Duration>) -> Self {
+        Self::with_connector(Connector {
+            timeout: HttpTimeouts::default().connect,
+            stall_timeout,
+            tls,
+        })
     }
 
-    fn with_connect_timeout(tls: Option<Arc<TlsClient>>, timeout: Duration) -> Self {
+    fn with_connector(connector: Connector) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         Self(
             builder
                 .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS_PER_HOST)
-                .build(Connector { timeout, tls }),
+                .build(connector),
         )
     }
 
@@ -137,7 +143,11 @@ async fn fetch_with_timeouts(
         .await
         .map_err(|error| HttpError::Connect(error.into()))?;
 
-    let client = HttpClient::with_connect_timeout(tls, timeouts.connect);
+    let client = HttpClient::with_connector(Connector {
+        timeout: timeouts.connect,
+        stall_timeout: None,
+        tls,
+    });
     let head_timeout = timeouts.connect + timeouts.read;
     let Ok(response) = tokio::time::timeout(head_timeout, client.send(request)).await else {
         return Err(HttpError::Timeout(head_timeout));
@@ -230,11 +240,12 @@ pub(crate) async fn fetch_from_identity_provider_with_timeouts(
 #[derive(Clone, Debug)]
 struct Connector {
     timeout: Duration,
+    stall_timeout: Option<Duration>,
     tls: Option<Arc<TlsClient>>,
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<MaybeTlsSocket>;
+    type Response = TokioIo<HttpSocket>;
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
@@ -248,15 +259,17 @@ impl Service<Uri> for Connector {
 }
 
 impl Connector {
-    async fn connect(self, url: Uri) -> Result<TokioIo<MaybeTlsSocket>, BoxError> {
+    async fn connect(self, url: Uri) -> Result<TokioIo<HttpSocket>, BoxError> {
         let is_https = url.scheme_str() == Some("https");
         let host = url.host().ok_or("the URL has no host")?;
         let port = url.port_u16().unwrap_or(if is_https { 443 } else { 80 });
 
         let options = DialOptions::with_timeout(self.timeout);
         let socket = dial(NameCache::system(), (host, port), options).await?;
+        enable_keepalive(&socket)?;
         if !is_https {
-            return Ok(TokioIo::new(MaybeTlsSocket(Either::Left(socket))));
+            let socket = HttpSocket::new(Either::Left(socket), self.stall_timeout);
+            return Ok(TokioIo::new(socket));
         }
 
         let tls = self.tls.ok_or("TLS is not configured for https:// URLs")?;
@@ -265,50 +278,8 @@ impl Connector {
             return Err("the TLS handshake timed out".into());
         };
 
-        let tls_socket = Box::new(tls_socket?);
-        Ok(TokioIo::new(MaybeTlsSocket(Either::Right(tls_socket))))
-    }
-}
-
-struct MaybeTlsSocket(Either<TcpStream, Box<TlsSocket>>);
-
-impl Connection for MaybeTlsSocket {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
-impl AsyncRead for MaybeTlsSocket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        // Some servers close without TLS's close_notify. HTTP's own framing shows whether the body is complete.
-        Pin::new(&mut self.0)
-            .poll_read(cx, buffer)
-            .map(|read| match read {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-                read => read,
-            })
-    }
-}
-
-impl AsyncWrite for MaybeTlsSocket {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        let socket = HttpSocket::new(Either::Right(Box::new(tls_socket?)), self.stall_timeout);
+        Ok(TokioIo::new(socket))
     }
 }
 

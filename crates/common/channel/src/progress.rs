@@ -93,12 +93,12 @@ impl UploadMonitor {
 
 /// Returns the number of bytes in the socket's send buffer, or 0 if the kernel does not report it.
 #[cfg(unix)]
-fn unacknowledged_bytes(socket: &TcpStream) -> u64 {
+pub(super) fn unacknowledged_bytes(socket: &TcpStream) -> u64 {
     platform::unacknowledged_bytes(std::os::fd::AsFd::as_fd(socket))
 }
 
 /// Returns 0, so that a byte counts as acknowledged once it is written to the socket.
 #[cfg(not(unix))]
-fn unacknowledged_bytes(_socket: &TcpStream) -> u64 {
+pub(super) fn unacknowledged_bytes(_socket: &TcpStream) -> u64 {
     0
 }

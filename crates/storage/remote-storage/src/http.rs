@@ -16,9 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use types::ConfigError;
 
-/// Timeout for receiving the response headers. It includes the time to send the request, which may be one part of a
-/// multipart upload.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request or the body of its response may make no progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates HTTP clients for `object_store`.
 #[derive(Clone, Debug)]
@@ -95,7 +94,7 @@ fn select_truststore(
 impl HttpConnector for HttpClientConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(HttpClientService {
-            client: network::HttpClient::new(self.0.clone()),
+            client: network::HttpClient::new(self.0.clone(), Some(STALL_TIMEOUT)),
             tls: self.0.clone(),
         }))
     }
@@ -112,10 +111,7 @@ impl HttpService for HttpClientService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_ranged = request.headers().contains_key(RANGE);
 
-        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.client.send(request))
-            .await
-            .map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        let (mut head, body) = match result {
+        let (mut head, body) = match self.client.send(request).await {
             Ok(response) => response.into_parts(),
             Err(error @ network::HttpError::Connect(_)) => {
                 // The store may have a certificate from a new CA. If the truststore was updated, the retry uses it.

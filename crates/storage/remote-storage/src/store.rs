@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use types::ConfigError;
 
-/// Timeout for one read request, including retries. A client is waiting for it.
+/// How long a read waits for the response, including retries, and then for each further part of it. A client is waiting.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An error from a remote storage operation.
@@ -365,30 +365,27 @@ impl RemoteSegmentStore {
             return Ok(Bytes::new());
         }
 
-        with_timeout(async {
-            let path = parse_object_path(key)?;
-            let options = GetOptions {
-                range: Some(range.clone().into()),
-                ..GetOptions::default()
-            };
-            let response = self.backend.objects.get_opts(&path, options).await?;
+        let path = parse_object_path(key)?;
+        let options = GetOptions {
+            range: Some(range.clone().into()),
+            ..GetOptions::default()
+        };
+        let response = with_timeout(self.backend.objects.get_opts(&path, options)).await?;
 
-            // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
-            // can specify an arbitrarily large length.
-            if response.range != range {
-                let source = ObjectDecodeError::Chunk(format!(
-                    "received byte range {:?}, requested {range:?}",
-                    response.range
-                ));
-                return Err(RemoteStorageError::Corrupt {
-                    key: key.to_owned(),
-                    source,
-                });
-            }
+        // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
+        // can specify an arbitrarily large length.
+        if response.range != range {
+            let source = ObjectDecodeError::Chunk(format!(
+                "received byte range {:?}, requested {range:?}",
+                response.range
+            ));
+            return Err(RemoteStorageError::Corrupt {
+                key: key.to_owned(),
+                source,
+            });
+        }
 
-            read_body(Arc::clone(&self.buffers), response).await
-        })
-        .await
+        read_body(Arc::clone(&self.buffers), response).await
     }
 
     /// Deletes a remote segment. Missing objects are ignored, because an earlier attempt may have deleted them.
@@ -587,13 +584,13 @@ async fn read_body(
         GetResultPayload::File(file, _) => {
             let task =
                 tokio::task::spawn_blocking(move || direct_io::read(&file, start, len, &buffers));
-            let result = task.await.map_err(|error| failed(&error))?;
+            let result = with_timeout(async { task.await.map_err(|error| failed(&error)) }).await?;
             result.map_err(|error| failed(&error))
         }
         GetResultPayload::Stream(mut stream) => {
             let mut buffer = buffers.take(len);
             let mut filled = 0;
-            while let Some(chunk) = stream.try_next().await? {
+            while let Some(chunk) = with_timeout(stream.try_next()).await? {
                 let Some(destination) = buffer.get_mut(filled..filled + chunk.len()) else {
                     return Err(failed(&"received more bytes than requested"));
                 };
@@ -629,11 +626,11 @@ impl UploadThrottle {
     }
 }
 
-async fn with_timeout<T>(
-    request: impl Future<Output = Result<T, RemoteStorageError>>,
+async fn with_timeout<T, E: Into<RemoteStorageError>>(
+    request: impl Future<Output = Result<T, E>>,
 ) -> Result<T, RemoteStorageError> {
     match tokio::time::timeout(READ_TIMEOUT, request).await {
-        Ok(result) => result,
+        Ok(result) => result.map_err(Into::into),
         Err(_elapsed) => {
             let reason = format!("timed out after {} s", READ_TIMEOUT.as_secs());
             Err(RemoteStorageError::Unavailable(reason))

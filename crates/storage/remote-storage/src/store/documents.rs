@@ -6,7 +6,8 @@
 use super::{DataKey, RemoteSegmentStore, RemoteStorageError, parse_object_path, with_timeout};
 use crate::settings::Backend;
 use bytes::Bytes;
-use object_store::ObjectStoreExt;
+use futures_util::TryStreamExt;
+use object_store::{GetResultPayload, ObjectStoreExt};
 use remote_log::layout::{self, Encryption, Manifest, ObjectDecodeError};
 
 /// The maximum size of a document, both stored and decoded.
@@ -110,20 +111,26 @@ impl RemoteSegmentStore {
         manifest.map_err(|source| RemoteStorageError::Corrupt { key, source })
     }
 
-    async fn get_object(&self, key: &str) -> Result<Bytes, RemoteStorageError> {
-        with_timeout(async {
-            let response = self.backend.objects.get(&parse_object_path(key)?).await?;
-            if response.meta.size > MAX_DOCUMENT_BYTES as u64 {
-                let source = ObjectDecodeError::Document("it is too large");
-                return Err(RemoteStorageError::Corrupt {
-                    key: key.to_owned(),
-                    source,
-                });
-            }
+    pub(super) async fn get_object(&self, key: &str) -> Result<Bytes, RemoteStorageError> {
+        let path = parse_object_path(key)?;
+        let response = with_timeout(self.backend.objects.get(&path)).await?;
+        if response.meta.size > MAX_DOCUMENT_BYTES as u64 {
+            let source = ObjectDecodeError::Document("it is too large");
+            return Err(RemoteStorageError::Corrupt {
+                key: key.to_owned(),
+                source,
+            });
+        }
 
-            Ok(response.bytes().await?)
-        })
-        .await
+        let mut stream = match response.payload {
+            GetResultPayload::File(..) => return with_timeout(response.bytes()).await,
+            GetResultPayload::Stream(stream) => stream,
+        };
+        let mut object = Vec::new();
+        while let Some(chunk) = with_timeout(stream.try_next()).await? {
+            object.extend_from_slice(&chunk);
+        }
+        Ok(object.into())
     }
 
     /// Decodes a line with a JSON header, followed by the compressed and possibly encrypted contents.

@@ -1,4 +1,5 @@
 mod s3;
+mod stalls;
 
 use super::{RemoteSegmentStore, RemoteStorageError, UploadSource, UploadThrottle};
 use crate::{
