@@ -8,6 +8,7 @@ mod gssapi;
 pub(crate) mod sasl;
 mod tokens;
 
+use crate::request::open_logins::{ConfiguredPasswords, Credential, OpenLogins};
 use arc_swap::ArcSwap;
 use auth::{
     AuthError, BearerToken, CredentialStore, MappingRules, Mechanism, ScramCredential, ScramHash,
@@ -19,6 +20,7 @@ use metadata::MetadataImage;
 use network::{ClientSecurity, ConnectionInfo, StoreFiles, TlsServer, TlsSettings, random_hex};
 use node_context::{BROKER_CONFIGS, NodeContext};
 use parking_lot::Mutex;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,6 +53,8 @@ pub struct Authentication {
     pub token_key: Option<TokenKey>,
     /// The secret from which fake SCRAM salts are derived for users that do not exist.
     fake_salt_secret: String,
+    /// The logins of the open connections.
+    pub open_logins: Arc<OpenLogins>,
 }
 
 /// The dynamic TLS and SASL settings.
@@ -119,6 +123,10 @@ impl Authentication {
         let failure_delay_ms = config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
         let max_receive_bytes = config.get(keys::SASL_SERVER_MAX_RECEIVE_SIZE);
 
+        let grace_ms = config.get(keys::THALWEG_SASL_PASSWORD_CHANGE_GRACE_MS);
+        let open_logins = OpenLogins::new(Duration::from_millis(grace_ms.unsigned_abs()));
+        open_logins.configure(loaded.plain_passwords(), loaded.own_users());
+
         Ok(Arc::new(Authentication {
             listeners: ArcSwap::from_pointee(loaded.listeners),
             tls,
@@ -131,6 +139,7 @@ impl Authentication {
             max_unauthenticated_bytes: usize::try_from(max_receive_bytes).unwrap_or(0),
             token_key: token_key(config),
             fake_salt_secret: random_hex(),
+            open_logins: Arc::new(open_logins),
         }))
     }
 
@@ -255,6 +264,8 @@ impl Authentication {
             }
         }
 
+        self.open_logins
+            .configure(loaded.plain_passwords(), loaded.own_users());
         self.listeners.store(Arc::new(loaded.listeners));
     }
 
@@ -342,10 +353,10 @@ impl Authentication {
     fn known_users(
         self: &Arc<Self>,
         context: &NodeContext,
-        listener: &str,
+        listener: &Arc<str>,
         mechanism: Mechanism,
     ) -> Option<KnownUsers> {
-        let auth_config = Arc::clone(self.listeners.load().get(listener)?);
+        let auth_config = Arc::clone(self.listeners.load().get(&**listener)?);
         if !auth_config.mechanisms.contains_key(&mechanism) {
             return None;
         }
@@ -356,6 +367,8 @@ impl Authentication {
             image: context.image(),
             authentication: Arc::clone(self),
             now_ms: context.clock.wall_time().0,
+            listener: Arc::clone(listener),
+            matched_password: Cell::new(None),
         })
     }
 }
@@ -404,6 +417,24 @@ impl LoadedSecurityConfig {
             inter_broker_security,
             controller_security,
         })
+    }
+
+    fn plain_passwords(&self) -> ConfiguredPasswords {
+        let mut passwords = ConfiguredPasswords::new();
+        for (name, listener) in &self.listeners {
+            if let Some(plain) = listener.mechanisms.get(&Mechanism::Plain) {
+                passwords.insert(name.clone(), plain.passwords.clone());
+            }
+        }
+        passwords
+    }
+
+    /// Returns the users as whom this node logs in to other nodes with a password.
+    fn own_users(&self) -> impl Iterator<Item = String> {
+        [&self.inter_broker_security, &self.controller_security]
+            .into_iter()
+            .filter_map(|security| security.as_ref()?.user_and_password())
+            .map(|(user, _)| user)
     }
 
     fn load_with_overrides(
@@ -713,6 +744,9 @@ struct KnownUsers {
     image: Arc<MetadataImage>,
     authentication: Arc<Authentication>,
     now_ms: i64,
+    listener: Arc<str>,
+    /// The credential that has matched a PLAIN password.
+    matched_password: Cell<Option<Credential>>,
 }
 
 impl Authentication {
@@ -732,18 +766,20 @@ impl KnownUsers {
         self.mechanism == Mechanism::Plain && self.mechanism_config().accepts_scram_users
     }
 
-    /// Returns whether `password` matches one of the user's SCRAM credentials. Missing credentials are replaced by
-    /// fake ones, so that an unknown user takes as long as a user with the default iteration count.
-    fn is_scram_password(&self, user: &str, password: &Secret) -> bool {
+    /// Returns the user's SCRAM credential that `password` matches. Missing credentials are replaced by fake ones, so
+    /// that an unknown user takes as long as a user with the default iteration count.
+    fn match_scram_password(&self, user: &str, password: &Secret) -> Option<Credential> {
         let fake_salt_secret = self.authentication.fake_salt_secret();
 
         let matches = [ScramHash::Sha256, ScramHash::Sha512].map(|hash| {
             let credential = scram_credential(&self.image, hash, user)
                 .unwrap_or_else(|| ScramCredential::for_unknown_user(hash, user, fake_salt_secret));
-            credential.matches_password(hash, password.expose_secret())
+            credential
+                .matches_password(hash, password.expose_secret())
+                .then_some(Credential::Scram(hash, credential.stored_key))
         });
 
-        matches.contains(&true)
+        matches.into_iter().flatten().next()
     }
 }
 
@@ -772,10 +808,20 @@ impl CredentialStore for KnownUsers {
         let is_equal = stored_password.unwrap_or(&dummy_secret) == password;
         let is_plain_user = is_equal && stored_password.is_some();
 
-        let is_scram_user =
-            self.mechanism_config().accepts_scram_users && self.is_scram_password(user, password);
+        let mut matched = None;
+        if self.mechanism_config().accepts_scram_users {
+            matched = self.match_scram_password(user, password);
+        }
+        if is_plain_user {
+            matched = Some(Credential::Configured {
+                listener: Arc::clone(&self.listener),
+                password: password.clone(),
+            });
+        }
 
-        is_plain_user || is_scram_user
+        let is_valid = matched.is_some();
+        self.matched_password.set(matched);
+        is_valid
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {

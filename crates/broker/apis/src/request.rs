@@ -16,6 +16,7 @@ pub(crate) mod impersonation;
 pub(crate) mod item_limit;
 pub(crate) mod last_fetch;
 pub(crate) mod leadership_check;
+pub mod open_logins;
 pub mod recently_fenced;
 pub mod reply_to;
 pub mod sample_history;

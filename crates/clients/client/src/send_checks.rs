@@ -115,6 +115,7 @@ fn admin(admin: &Admin) {
     is_send(admin.remove_controller(any()));
     is_send(admin.renew_token(any(), any()));
     is_send(admin.replace_scram_password(any(), any(), any(), any()));
+    is_send(admin.revoke_scram_logins(any(), any(), any()));
     is_send(admin.reset_streams_application(any()));
     is_send(admin.restore_metadata(any()));
     is_send(admin.scram_hashes(any()));

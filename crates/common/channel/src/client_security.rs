@@ -186,6 +186,23 @@ impl ClientSecurity {
         login.current_credentials().await
     }
 
+    /// Returns the user name and the password of the SASL login. Returns `None` for any other kind of credentials,
+    /// including a delegation token.
+    #[must_use]
+    pub fn user_and_password(&self) -> Option<(String, Secret)> {
+        let login = self.sasl_login()?;
+        let CredentialSource::Static(Credentials::Password {
+            user,
+            password,
+            is_token: false,
+        }) = &login.credentials
+        else {
+            return None;
+        };
+
+        Some((user.clone(), password.clone()))
+    }
+
     /// Runs the TLS handshake with `host`, if TLS is configured.
     #[cfg_attr(
         not(feature = "tls"),

@@ -445,6 +445,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.remote.log.deleted.topic.retention.ms", "The time in ms that a deleted topic's records remain in tiered storage, so that `thalweg topic undelete` can restore the topic. 0 deletes them immediately, as Kafka does."),
     ("thalweg.remote.log.restore.source", "The deleted topic or cluster backup whose records this topic starts with. `thalweg topic undelete` and `thalweg cluster restore` set it on the topics that they create, and remove it once the records are restored."),
     ("thalweg.rest.proxy.listen", "HOST:PORT or https://HOST:PORT of the REST proxy. Empty disables it."),
+    ("thalweg.sasl.password.change.grace.ms", "The time in ms after a change of password at which the connections that logged in with the old password are closed."),
     ("thalweg.sasl.plain.scram.enable", "Whether SCRAM users can also log in with SASL/PLAIN on SASL_SSL listeners that enable it. This admits clients whose SCRAM support is missing or outdated."),
     ("thalweg.schema.registry.listen", "HOST:PORT or https://HOST:PORT of the schema registry. Empty disables it."),
     ("thalweg.services.max.connections.per.ip", "The maximum number of concurrent requests from one IP address to one service port. Raise it behind a load balancer."),

@@ -170,6 +170,7 @@ keys! {
     THALWEG_LOG_TAIL_CACHE_BYTES: Key<i64> = "thalweg.log.tail.cache.bytes";
     THALWEG_METRICS_SERIES_MAX: Key<i64> = "thalweg.metrics.series.max";
     THALWEG_REMOTE_LOG_DELETED_TOPIC_RETENTION_MS: DynamicKey = "thalweg.remote.log.deleted.topic.retention.ms";
+    THALWEG_SASL_PASSWORD_CHANGE_GRACE_MS: Key<i64> = "thalweg.sasl.password.change.grace.ms";
     THALWEG_SASL_PLAIN_SCRAM_ENABLE: Key<bool> = "thalweg.sasl.plain.scram.enable";
     THALWEG_SERVICES_MAX_CONNECTIONS_PER_IP: Key<i64> = "thalweg.services.max.connections.per.ip";
     THALWEG_SERVICES_MEMORY_MAX_BYTES: Key<i64> = "thalweg.services.memory.max.bytes";

@@ -401,6 +401,7 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     // deleted topics.
     ConfigDef { name: "thalweg.remote.log.deleted.topic.retention.ms", config_type: ConfigType::Long, default: Some("86400000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.rest.proxy.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.sasl.password.change.grace.ms", config_type: ConfigType::Long, default: Some("600000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.sasl.plain.scram.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.schema.registry.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.services.max.connections.per.ip", config_type: ConfigType::Int, default: Some("256"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

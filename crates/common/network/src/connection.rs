@@ -11,6 +11,7 @@ pub(crate) mod input;
 mod output;
 
 use crate::buffer_pool::BufferPool;
+use crate::closer::ConnectionCloser;
 use crate::log_limit::{LogRateLimiter, sanitize_for_log};
 use crate::options::ListenerOptions;
 use crate::request_memory::RequestReservation;
@@ -179,7 +180,17 @@ pub(crate) async fn run<S: Service>(
     let idle_max = connection.resources.options.idle_max;
     let mut idle_timer = pin!(tokio::time::sleep(idle_max.unwrap_or(Duration::ZERO)));
 
+    std::future::poll_fn(|cx| {
+        connection.cx.closer.register_task(cx.waker());
+        Poll::Ready(())
+    })
+    .await;
+
     let close_reason = std::future::poll_fn(|cx| {
+        if let Some(reason) = connection.cx.closer.reason() {
+            connection.log_requested_close(reason);
+            return Poll::Ready(CloseReason::Normal);
+        }
         if shutdown_watch.poll_start(&connection.resources.shutdown, cx) {
             connection.is_closing = true;
         }
@@ -262,6 +273,7 @@ impl<S: Service> Connection<S> {
                 client: ClientSoftware::default(),
                 session,
                 throttle: ConnectionThrottle::default(),
+                closer: ConnectionCloser::default(),
                 has_next_frame: false,
                 queue_time: Duration::ZERO,
             },
@@ -696,6 +708,16 @@ impl<S: Service> Connection<S> {
             Some(frame_deadline) => frame_deadline.min(deadline),
             None => deadline,
         }
+    }
+
+    /// Logs a close that the node has asked for, which is no fault of the peer.
+    #[cold]
+    fn log_requested_close(&self, reason: &str) {
+        let ConnectionInfo {
+            listener, remote, ..
+        } = &self.cx.peer;
+        let reason = sanitize_for_log(reason);
+        tracing::info!(%listener, %remote, "closed a connection: {reason}");
     }
 
     fn log_close(&self, reason: &str) {

@@ -12,6 +12,7 @@
 //! - Everything runs on current-thread runtimes inside a `LocalSet`.
 
 mod buffer_pool;
+mod closer;
 mod config_providers;
 mod connection;
 mod descriptors;
@@ -36,6 +37,7 @@ pub use channel::{
     SocketPeerTransport, UserLoginConfig, VersionRange, fetch, fetch_from_identity_provider,
     random_bytes, random_hex,
 };
+pub use closer::ConnectionCloser;
 pub use config_providers::resolve_placeholders;
 pub use error::ProtocolError;
 pub use listener::{Acceptor, ConnectionLoop, Listener, ReservedSocket};

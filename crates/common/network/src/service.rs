@@ -1,5 +1,6 @@
 //! The interface between a connection and the node: the service that handles frames, and its replies.
 
+use crate::closer::ConnectionCloser;
 use std::cell::Cell;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -133,6 +134,8 @@ pub struct ConnectionContext<S> {
     pub session: S,
     /// The quota throttle.
     pub throttle: ConnectionThrottle,
+    /// Closes the connection between its requests.
+    pub closer: ConnectionCloser,
     /// Whether the receive buffer already holds at least part of the next frame. If it does, and the service returns a
     /// [`Reply::Deferred`] for the current frame, the connection polls that future again without waiting for a wakeup.
     pub has_next_frame: bool,

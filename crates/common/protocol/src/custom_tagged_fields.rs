@@ -114,6 +114,13 @@ pub const REQUEST_ID_TAG: u32 = 10_060;
 /// own identity, in the form of [`IDENTITY_TAG`]. The controller uses it only for its logs.
 pub const IMPERSONATOR_TAG: u32 = 10_061;
 
+/// The tag that revokes a user's logins together with a change of password. The value is empty.
+///
+/// - On an upsertion in an AlterUserScramCredentials request, it asks for the revocation.
+/// - On that user's result, it confirms that the controller has understood the request.
+/// - In the `UserScramCredentialRecord`, it makes the nodes close the user's connections without a grace period.
+pub const REVOKE_LOGINS_TAG: u32 = 10_062;
+
 /// The tag with which a client finds the cluster's SQL servers. To ask a broker, set the tag with an empty value in a
 /// DescribeCluster request. The value in the response is a `bool` that says whether the topic `_thalweg_sql` exists,
 /// followed by the URL of the node's SQL server, if it runs one. A host of `0.0.0.0` or `[::]` means the broker's host.

@@ -6,6 +6,7 @@
 use crate::{Controller, ControllerResult, VersionedRecord};
 use auth::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 use config::{CERTIFICATE_ONLY_USERS, is_certificate_only_user};
+use protocol::custom_tagged_fields::REVOKE_LOGINS_TAG;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -14,8 +15,10 @@ use protocol::messages::alter_user_scram_credentials_response::{
 };
 use protocol::messages::remove_user_scram_credential_record::RemoveUserScramCredentialRecord;
 use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
+use protocol::metadata_record::MetadataRecord;
+use protocol::wire::UnknownTags;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode};
 
 /// Returns the metadata record for a credential.
@@ -35,7 +38,7 @@ pub fn scram_record(user: &str, hash: ScramHash, credential: ScramCredential) ->
 
 impl Controller {
     /// Updates or deletes each user's credential and returns a result per user. A user may appear only once in a
-    /// request.
+    /// request. Unlike in Kafka, a user who is deleted loses the delegation tokens too.
     #[must_use]
     pub fn alter_scram_credentials(
         &self,
@@ -51,7 +54,8 @@ impl Controller {
             add_outcome(&mut outcomes, &upsertion.name, outcome);
         }
 
-        let mut records = Vec::new();
+        let mut changes = Vec::new();
+        let mut revoked_users = BTreeSet::new();
         let mut response = AlterUserScramCredentialsResponse::default();
         for (user, outcome) in outcomes {
             let mut result = AlterUserScramCredentialsResult {
@@ -61,7 +65,15 @@ impl Controller {
             };
 
             match outcome {
-                Ok(record) => records.push(record),
+                Ok(record) => {
+                    if is_revocation(&record.0) {
+                        result.unknown_tags = revocation_tag();
+                        revoked_users.insert(user);
+                    } else if self.removes_last_credential(&record.0) {
+                        revoked_users.insert(user);
+                    }
+                    changes.push(record);
+                }
                 Err(error) => {
                     result.error_code = error.code.code();
                     result.error_message = Some(error.message);
@@ -70,7 +82,23 @@ impl Controller {
             response.results.push(result);
         }
 
+        // The tokens go first, so that none outlives its user if only the first of several batches is committed.
+        let mut records = self.remove_tokens_of(&revoked_users);
+        records.extend(changes);
         ControllerResult { records, response }
+    }
+
+    fn removes_last_credential(&self, record: &MetadataRecord<'_>) -> bool {
+        let MetadataRecord::RemoveUserScramCredential(removal) = record else {
+            return false;
+        };
+
+        let remaining = [ScramHash::Sha256, ScramHash::Sha512]
+            .map(ScramHash::code)
+            .into_iter()
+            .filter(|mechanism| *mechanism != removal.mechanism)
+            .find_map(|mechanism| self.image.scram_credential(mechanism, &removal.name));
+        remaining.is_none()
     }
 
     pub(crate) fn check_password_allowed(&self, user: &str) -> Result<(), ApiError> {
@@ -120,8 +148,26 @@ impl Controller {
             upsertion.salt.to_vec(),
             upsertion.iterations,
         );
-        Ok(scram_record(&upsertion.name, hash, credential))
+
+        let mut record = scram_record(&upsertion.name, hash, credential);
+        if upsertion.unknown_tags.get(REVOKE_LOGINS_TAG).is_some()
+            && let MetadataRecord::UserScramCredential(credential) = &mut record.0
+        {
+            credential.unknown_tags = revocation_tag();
+        }
+        Ok(record)
     }
+}
+
+fn revocation_tag() -> UnknownTags {
+    UnknownTags::single(REVOKE_LOGINS_TAG, Vec::new())
+}
+
+fn is_revocation(record: &MetadataRecord<'_>) -> bool {
+    let MetadataRecord::UserScramCredential(credential) = record else {
+        return false;
+    };
+    credential.unknown_tags.get(REVOKE_LOGINS_TAG).is_some()
 }
 
 /// Stores the outcome of a change to `user`. A second change replaces it with an error.

@@ -12,6 +12,7 @@ use protocol::messages::remove_delegation_token_record::RemoveDelegationTokenRec
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode, Timestamp};
 
 /// Maximum number of delegation tokens per requester. The limit is needed because any user can create tokens and every
@@ -202,6 +203,20 @@ impl Controller {
         self.image
             .delegation_tokens()
             .filter(|token| is_expired(token, now))
+            .map(removal_record)
+            .collect()
+    }
+
+    /// Returns the records that remove the tokens whose HMAC one of `users` has received, as owner or as requester.
+    pub(crate) fn remove_tokens_of(&self, users: &BTreeSet<&str>) -> Vec<VersionedRecord> {
+        let is_listed = |principal: &str| {
+            let user = principal.strip_prefix("User:");
+            user.is_some_and(|user| users.contains(user))
+        };
+
+        self.image
+            .delegation_tokens()
+            .filter(|token| is_listed(&token.owner) || is_listed(&token.requester))
             .map(removal_record)
             .collect()
     }

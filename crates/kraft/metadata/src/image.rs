@@ -8,7 +8,7 @@ use crate::image::changes::MetadataChanges;
 use crate::is_thalweg_incarnation;
 use crate::topics::{PartitionRegistration, TopicImage, Topics};
 use imbl::OrdMap;
-use protocol::custom_tagged_fields::DEMOTIONS_TAG;
+use protocol::custom_tagged_fields::{DEMOTIONS_TAG, REVOKE_LOGINS_TAG};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use protocol::messages::client_quota_record::EntityData;
@@ -324,6 +324,14 @@ impl MetadataImage {
             .map(Arc::as_ref)
     }
 
+    /// Returns whether a user has a SCRAM credential for any mechanism.
+    #[must_use]
+    pub fn has_scram_user(&self, user: &str) -> bool {
+        [1, 2]
+            .into_iter()
+            .any(|mechanism| self.scram_credential(mechanism, user).is_some())
+    }
+
     /// Returns all SCRAM credentials.
     pub fn scram_credentials(&self) -> impl Iterator<Item = &UserScramCredentialRecord<'static>> {
         self.scram.values().map(Arc::as_ref)
@@ -460,10 +468,16 @@ impl MetadataImage {
                 let key = (record.mechanism, record.name.to_string());
                 self.scram
                     .insert(key, Arc::new(record.clone().into_owned()));
+                if record.unknown_tags.get(REVOKE_LOGINS_TAG).is_some() {
+                    changes.revoked_users.insert(record.name.to_string());
+                }
             }
             MetadataRecord::RemoveUserScramCredential(record) => {
                 self.scram
                     .remove(&(record.mechanism, record.name.to_string()));
+                if !self.has_scram_user(&record.name) {
+                    changes.revoked_users.insert(record.name.to_string());
+                }
             }
 
             MetadataRecord::DelegationToken(record) => {

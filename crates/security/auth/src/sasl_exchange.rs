@@ -176,6 +176,16 @@ impl SaslServer {
         self.mechanism
     }
 
+    /// If the next message is a SCRAM proof, returns the user name or token ID and the credential that it must match.
+    /// The credential was read at the start of the exchange, and may have been replaced since.
+    #[must_use]
+    pub fn challenged_account(&self) -> Option<(&str, &ScramCredential)> {
+        let SaslServerState::ChallengeSent(challenge, _) = &self.state else {
+            return None;
+        };
+        Some(challenge.account())
+    }
+
     /// Processes the client's next message.
     ///
     /// # Errors

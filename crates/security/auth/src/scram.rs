@@ -270,6 +270,11 @@ impl ScramChallenge {
         }
     }
 
+    /// Returns the user name or token ID that the client has sent, and the credential that its proof must match.
+    pub(crate) fn account(&self) -> (&str, &ScramCredential) {
+        (&self.client_first.user, &self.credential)
+    }
+
     /// Returns the server-first message.
     pub(crate) fn server_first_message(&self) -> &[u8] {
         self.message.as_bytes()

@@ -188,7 +188,7 @@ fn change_routes() -> DocumentedRouter {
         .route(configs::set_broker_configs, post_endpoint("/api/cluster/configs/{broker}", "Sets broker configs by name; null resets a config"))
         .route(reassignments::execute_reassignment, post_endpoint("/api/cluster/moves", "Reassigns replicas according to a plan"))
         .route(users::create_user, post_endpoint("/api/access/users", "Creates a user from `name` and optionally `mechanism`; generates and returns a password unless `password` is given"))
-        .route(users::change_password, post_endpoint("/api/access/users/{user}", "Changes a user's password; generates and returns one unless `password` is given"))
+        .route(users::change_password, post_endpoint("/api/access/users/{user}", "Changes a user's password; generates and returns one unless `password` is given; `revoke` closes the user's connections at once"))
         .route(users::delete_user, Endpoint::new("DELETE", "/api/access/users/{user}", "Deletes a user, and the user's `acls` and `quotas` if those are true"))
         .route(acls::change_acls.layer(from_fn(expire_all_snapshots)), post_endpoint("/api/access/acls", "Creates the ACLs in `add`, and then deletes those in `remove`"))
         .route(quotas::change_quotas, post_endpoint("/api/access/quotas", "Sets the quotas in `values` for an `entity`; null removes a quota"))

@@ -220,6 +220,10 @@ pub(crate) fn handle_request(
         .caller_for_request(header.client_id.as_deref(), reply_to)
         .with_next_request_pending(cx.has_next_frame)
         .with_trace(trace);
+    if cx.session.is_on_controller_listener() && is_sent_only_by_nodes(key) {
+        cx.session.on_node_request(&caller);
+    }
+
     let call = Call {
         broker,
         caller: &caller,
@@ -227,6 +231,14 @@ pub(crate) fn handle_request(
         body: &mut reader,
     };
     handler(call).unwrap_or_else(|rejection| rejection)
+}
+
+/// Returns whether a request on a controller listener shows that its sender is a node.
+fn is_sent_only_by_nodes(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::BeginQuorumEpoch | ApiKey::BrokerHeartbeat | ApiKey::Fetch | ApiKey::Vote
+    )
 }
 
 /// Returns the handler for a request, or the reply that rejects it if this listener cannot serve it now.
@@ -495,7 +507,7 @@ fn config_api_handler(key: ApiKey) -> Option<Handler> {
 
 /// Returns the handler for an authentication or authorization API.
 fn security_api_handler(key: ApiKey) -> Option<Handler> {
-    use api::cluster::{acls, scram, tokens};
+    use api::cluster::{acls, tokens};
 
     let handler: Handler = match key {
         ApiKey::DescribeAcls => |call| call.lend_to(acls::describe),
@@ -504,7 +516,7 @@ fn security_api_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::SaslHandshake => |call| call.lend_to_sasl(sasl::handle_handshake),
         ApiKey::SaslAuthenticate => |call| call.lend_to_sasl(sasl::handle_authenticate),
         ApiKey::DescribeUserScramCredentials => handle_describe_scram,
-        ApiKey::AlterUserScramCredentials => |call| call.pass_to(scram::alter),
+        ApiKey::AlterUserScramCredentials => handle_alter_scram_credentials,
         ApiKey::CreateDelegationToken => |call| call.pass_to(tokens::create),
         ApiKey::RenewDelegationToken => |call| call.pass_to(tokens::renew),
         ApiKey::ExpireDelegationToken => |call| call.pass_to(tokens::expire),
@@ -706,6 +718,16 @@ fn handle_fetch(call: Call<'_, '_>) -> Result<Reply, Reply> {
         caller,
         &request,
     ))
+}
+
+fn handle_alter_scram_credentials(call: Call<'_, '_>) -> Result<Reply, Reply> {
+    let context = &call.broker.context;
+    let request = decode(call.caller, call.body)?;
+
+    if let Some(cx) = call.connection {
+        cx.session.on_credentials_change(context.clock.monotonic());
+    }
+    Ok(api::cluster::scram::alter(context, call.caller, request))
 }
 
 fn handle_metadata(call: Call<'_, '_>) -> Result<Reply, Reply> {

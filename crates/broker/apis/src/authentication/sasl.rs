@@ -6,12 +6,13 @@
 use super::{Authentication, KnownUsers};
 use crate::request::caller::Caller;
 use crate::request::identity::AuthenticationMethod;
+use crate::request::open_logins::{Credential, Login, OpenLogin};
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::VerifiedLogin;
 use crate::request::session::Session;
 use auth::{AuthenticatedClient, AuthenticationFailure, Mechanism, SaslServer, SaslStepResult};
 use blocking_calls::BlockingCalls;
-use network::{ConnectionContext, OutgoingResponse, Reply};
+use network::{ConnectionCloser, ConnectionContext, OutgoingResponse, Reply};
 use node_context::NodeContext;
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
@@ -22,7 +23,7 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ErrorCode, MonotonicTime};
+use types::{ErrorCode, MonotonicTime, Timestamp};
 
 /// The maximum size of a PLAIN message that waits for a worker thread. It bounds the memory of the queue.
 const QUEUED_MESSAGE_BYTES_MAX: usize = 16 << 10;
@@ -358,6 +359,8 @@ struct LoginStep {
     accounts: KnownUsers,
     /// The connection's user, if it re-authenticates.
     previous_user: Option<String>,
+    is_on_node_listener: bool,
+    closer: ConnectionCloser,
     now: MonotonicTime,
 }
 
@@ -392,16 +395,26 @@ impl LoginStep {
         let accounts = accounts
             .ok_or_else(|| login_failure("the SASL mechanism is not enabled on this listener"))?;
 
+        let is_on_node_listener = cx.session.is_on_controller_listener()
+            || *cx.peer.listener == *node.context.inter_broker_listener;
+
         Ok(LoginStep {
             exchange,
             accounts,
             previous_user,
+            is_on_node_listener,
+            closer: cx.closer.clone(),
             now: node.context.clock.monotonic(),
         })
     }
 
     /// Processes the client's token. If that completes the exchange, checks that the user may log in.
     fn run(mut self, message: &[u8]) -> Result<StepOutcome, AuthenticationFailure> {
+        let challenged = self
+            .exchange
+            .challenged_account()
+            .map(|(name, credential)| (name.to_owned(), credential.stored_key.clone()));
+
         let (last_message, client) = match self.exchange.step(message, &self.accounts)? {
             SaslStepResult::Continue(challenge) => {
                 return Ok(StepOutcome::Continue(challenge, self.exchange));
@@ -410,6 +423,10 @@ impl LoginStep {
         };
 
         self.check_user(&client.user)?;
+        let open_login = match self.proven_credential(&client, challenged) {
+            Some(credential) => Some(self.watch(&client.user, credential)?),
+            None => None,
+        };
 
         let lifetime_ms = self.session_lifetime_ms(&client);
         let method = if client.via_delegation_token {
@@ -425,9 +442,58 @@ impl LoginStep {
         let login = VerifiedLogin {
             user: client.user,
             method,
+            open_login,
             reauth_deadline: lifetime_ms.map(|millis| self.now.plus_millis(millis)),
         };
         Ok(StepOutcome::Done(response, login))
+    }
+
+    /// Returns the credential with which `client` has logged in, or `None` for Kerberos. `challenged` is the name and
+    /// the stored key of a SCRAM exchange.
+    fn proven_credential(
+        &self,
+        client: &AuthenticatedClient,
+        challenged: Option<(String, Vec<u8>)>,
+    ) -> Option<Credential> {
+        match self.exchange.mechanism() {
+            Mechanism::Scram(hash) => {
+                let (name, stored_key) = challenged.expect("a SCRAM proof follows a challenge");
+                Some(if client.via_delegation_token {
+                    Credential::DelegationToken(name)
+                } else {
+                    Credential::Scram(hash, stored_key)
+                })
+            }
+            Mechanism::Plain => self.accounts.matched_password.take(),
+            Mechanism::OauthBearer => {
+                // A token is accepted for a while after its expiry, to allow for clock skew.
+                let expiry_ms = client.credential_expiry_ms?.max(self.accounts.now_ms);
+                Some(Credential::Bearer(Timestamp(expiry_ms)))
+            }
+            Mechanism::Gssapi => None,
+        }
+    }
+
+    /// Arranges for the connection to be closed when `credential` becomes invalid. Fails if it already has.
+    fn watch(
+        &self,
+        user: &str,
+        credential: Credential,
+    ) -> Result<OpenLogin, AuthenticationFailure> {
+        let login = Login {
+            user: user.to_owned(),
+            credential,
+            is_on_node_listener: self.is_on_node_listener,
+            closer: self.closer.clone(),
+        };
+
+        let open_logins = &self.accounts.authentication.open_logins;
+        open_logins
+            .register(login, Timestamp(self.accounts.now_ms))
+            .map_err(|invalidity| {
+                let detail = format!("{invalidity} during the login");
+                AuthenticationFailure::invalid_credentials(self.exchange.mechanism(), Some(detail))
+            })
     }
 
     /// Checks that a user with valid credentials may log in with SASL on this connection.

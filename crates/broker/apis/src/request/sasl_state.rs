@@ -1,6 +1,7 @@
 //! The SASL state of a connection.
 
 use crate::request::identity::AuthenticationMethod;
+use crate::request::open_logins::OpenLogin;
 use auth::SaslServer;
 use network::ProtocolError;
 use protocol::ApiKey;
@@ -13,6 +14,8 @@ use types::MonotonicTime;
 pub(crate) struct VerifiedLogin {
     pub(crate) user: String,
     pub(crate) method: AuthenticationMethod,
+    /// `None` for Kerberos, whose users this cluster does not manage.
+    pub(crate) open_login: Option<OpenLogin>,
     pub(crate) reauth_deadline: Option<MonotonicTime>,
 }
 

@@ -4,9 +4,11 @@ use crate::request::authorization::Authorization;
 use crate::request::caller::Caller;
 use crate::request::identity::{AuthenticationMethod, Identity, Principal, PrincipalAndHost};
 use crate::request::last_fetch::{LastFetch, LastFetchSlot, RememberedPartitions};
+use crate::request::open_logins::OpenLogin;
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::{SaslSessionState, VerifiedLogin};
 use crate::request::throttle::ClientQuotaManager;
+use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::ConnectionShareSessions;
 use network::{ProtocolError, TimerPool};
@@ -82,6 +84,10 @@ pub struct Session {
     identity: Arc<Identity>,
     /// The SASL state, if the listener requires authentication.
     sasl: Option<Box<SaslSessionState>>,
+    /// The SASL login, whose end closes the connection.
+    login: Option<OpenLogin>,
+    /// The impersonated user, whose deletion closes the connection.
+    impersonation: Option<OpenLogin>,
     /// If set, every request on this connection is rejected with this reason. This happens when the client's
     /// certificate maps to no principal.
     rejection_reason: Option<Box<str>>,
@@ -117,6 +123,8 @@ impl Session {
         Self {
             identity: Arc::new(identity),
             sasl: None,
+            login: None,
+            impersonation: None,
             rejection_reason: None,
             share_members: None,
             last_fetch: LastFetchSlot::default(),
@@ -159,6 +167,7 @@ impl Session {
             sasl.user = Some(login.user.clone());
             sasl.reauth_deadline = login.reauth_deadline;
         }
+        self.login = login.open_login;
 
         // Re-authentication extends the impersonator's login, and must not give the connection its permissions back.
         if self.identity.impersonator.is_none() {
@@ -168,7 +177,7 @@ impl Session {
 
     /// Attributes all further requests on this connection to `user`, for ACLs and quotas. The connection can then no
     /// longer create delegation tokens.
-    pub(crate) fn impersonate(&mut self, user: PrincipalAndHost) {
+    pub(crate) fn impersonate(&mut self, user: PrincipalAndHost, open_login: OpenLogin) {
         assert!(
             self.identity.impersonator.is_none(),
             "{} is impersonated twice",
@@ -182,6 +191,27 @@ impl Session {
         identity.address = user.host;
         identity.host = format!("/{}", user.host);
         identity.impersonator = Some(Box::new(impersonator));
+
+        self.impersonation = Some(open_login);
+    }
+
+    /// Takes note of a request that only nodes send, so that the connections of the caller's user are never closed.
+    /// A client gains nothing by posing as a node: with `ClusterAction`, it could create another user instead.
+    #[inline]
+    pub(crate) fn on_node_request(&mut self, caller: &Caller) {
+        if let Some(login) = &mut self.login
+            && login.may_be_unknown_node()
+            && caller.is_authorized(Operation::ClusterAction, Resource::CLUSTER)
+        {
+            login.mark_as_node();
+        }
+    }
+
+    /// Takes note of an authorized request to change credentials, which may be the connection's own.
+    pub(crate) fn on_credentials_change(&self, now: MonotonicTime) {
+        for login in self.login.iter().chain(&self.impersonation) {
+            login.on_credentials_change(now);
+        }
     }
 
     /// Returns whether the connection still has to authenticate.

@@ -234,6 +234,7 @@ impl SteppedNode {
             client: ClientSoftware::default(),
             session,
             throttle: ConnectionThrottle::default(),
+            closer: network::ConnectionCloser::default(),
             has_next_frame: false,
             queue_time: std::time::Duration::ZERO,
         };

@@ -442,6 +442,8 @@ impl Node {
             }
 
             let clock = &broker.context.clock;
+            let open_logins = &broker.authentication.open_logins;
+            open_logins.review(clock.monotonic(), clock.wall_time());
             housekeeping.tick(clock.monotonic(), clock.wall_time());
 
             for thread in &on_demand_threads {

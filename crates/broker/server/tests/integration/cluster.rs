@@ -29,6 +29,7 @@ pub(crate) mod nodes;
 mod peer_interception;
 mod reassignment;
 mod replaced_broker;
+mod revoked_logins;
 mod runbooks;
 mod settings;
 mod share_groups;

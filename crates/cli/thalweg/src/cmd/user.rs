@@ -34,10 +34,16 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Change a user's password; open connections stay authenticated
+    /// Change a user's password; open connections are closed after a grace period, 10 minutes by default
     #[command(aliases = ["passwd", "update"], after_help = examples!("thalweg user set-password alice --generate"))]
-    SetPassword(CredentialArgs),
-    /// Delete a user's password, and show the ACLs and quotas that remain
+    SetPassword {
+        #[command(flatten)]
+        credential: CredentialArgs,
+        /// Close the user's connections at once and remove the user's delegation tokens, as after a leak
+        #[arg(long)]
+        revoke: bool,
+    },
+    /// Delete a user with its connections and delegation tokens, and show the ACLs and quotas that remain
     #[command(aliases = ["remove", "rm"], after_help = examples!("thalweg user delete alice"))]
     Delete {
         /// The user name
@@ -88,7 +94,10 @@ pub(super) fn mechanism_name(hash: ScramHash) -> &'static str {
 impl UserCommand {
     pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
-            UserCommand::Create(args) | UserCommand::SetPassword(args) => &args.connection,
+            UserCommand::Create(args)
+            | UserCommand::SetPassword {
+                credential: args, ..
+            } => &args.connection,
             UserCommand::List { connection } | UserCommand::Delete { connection, .. } => connection,
         }
     }
@@ -106,11 +115,18 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
                     "user {name} already exists: to change the password, run `thalweg user set-password {name}`"
                 )));
             }
-            set_password(&admin, args, &[]).await
+            set_password(&admin, args, &[]).await.map(drop)
         }
-        UserCommand::SetPassword(args) => {
-            let previous = existing_hashes(&admin, &args.name).await?;
-            set_password(&admin, args, &previous).await
+        UserCommand::SetPassword { credential, revoke } => {
+            let name = &credential.name;
+            let previous = existing_hashes(&admin, name).await?;
+            let (hash, password) = set_password(&admin, credential, &previous).await?;
+
+            // This comes last, so that a generated password is shown even if it fails.
+            if *revoke {
+                admin.revoke_scram_logins(name, hash, &password).await?;
+            }
+            Ok(())
         }
         UserCommand::List { .. } => list(&admin, format).await,
         UserCommand::Delete { name, .. } => delete(&admin, name, format).await,
@@ -127,12 +143,13 @@ async fn existing_hashes(admin: &Admin, name: &str) -> Result<Vec<ScramHash>, Fa
     Ok(hashes)
 }
 
-/// Replaces the user's credentials for the mechanisms `previous`, which is empty for a new user.
+/// Replaces the user's credentials for the mechanisms `previous`, which is empty for a new user. Returns one of the
+/// user's mechanisms, and the password.
 async fn set_password(
     admin: &Admin,
     args: &CredentialArgs,
     previous: &[ScramHash],
-) -> Result<(), Failure> {
+) -> Result<(ScramHash, String), Failure> {
     let name = &args.name;
     let is_new_user = previous.is_empty();
     let hashes = match args.mechanism {
@@ -165,7 +182,9 @@ async fn set_password(
     } else {
         "changed the password of"
     };
-    print_credential(args, verb, &hashes, &password)
+    print_credential(args, verb, &hashes, &password)?;
+
+    Ok((hashes[0], password))
 }
 
 /// Prints what was done to a user's credential. Prints the password only if it was generated and is in no file.
@@ -254,9 +273,7 @@ async fn delete(admin: &Admin, name: &str, format: OutputFormat) -> Result<(), F
         admin.delete_scram_credential(name, hash).await?;
     }
 
-    let mut lines = vec![format!(
-        "deleted user {name}; open connections stay authenticated until they close"
-    )];
+    let mut lines = vec![format!("deleted user {name}")];
     let value =
         json!({ "deleted": name, "acls": acls.as_ref().ok(), "quotas": quotas.as_ref().ok() });
     lines.extend(describe_remaining(name, "ACLs", "thalweg acl remove", acls));

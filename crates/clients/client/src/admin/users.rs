@@ -3,9 +3,11 @@
 use super::Admin;
 use crate::error::Error;
 use auth::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ScramHash};
+use protocol::custom_tagged_fields::REVOKE_LOGINS_TAG;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
+use protocol::wire::UnknownTags;
 use std::num::NonZeroU32;
 
 /// The PBKDF2 iteration count of new credentials, which is also the default of Kafka's tools.
@@ -79,31 +81,50 @@ impl Admin {
         password: &str,
         iterations: NonZeroU32,
     ) -> Result<(), Error> {
-        let Ok(count @ ITERATIONS_MIN..=ITERATIONS_MAX) = i32::try_from(iterations.get()) else {
-            return Err(Error::Invalid(format!(
-                "cannot set the password: iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}"
-            )));
-        };
-
-        let salt = channel::random_hex().into_bytes();
-        let upsertion = ScramCredentialUpsertion {
-            name: user.into(),
-            mechanism: hash.code(),
-            iterations: count,
-            salted_password: hash.salted_password(password, &salt, iterations).into(),
-            salt: salt.into(),
-            ..ScramCredentialUpsertion::default()
-        };
-
+        let upsertion = upsertion(user, hash, password, iterations)?;
         let request = AlterUserScramCredentialsRequest {
             upsertions: vec![upsertion],
             ..Default::default()
         };
         self.alter_scram_credentials("cannot set the password", &request)
             .await
+            .map(drop)
     }
 
-    /// Deletes a user's credential for one SCRAM mechanism. The user's open connections, ACLs and quotas remain.
+    /// Works like [`Admin::set_scram_password`], but also closes the user's open connections at once, and removes the
+    /// user's delegation tokens. Change the password of the other mechanism first, or a client could log in again.
+    ///
+    /// # Errors
+    /// Fails as [`Admin::set_scram_password`] does. Also fails, after the password has been set, if the controller is
+    /// Apache Kafka or an earlier Thalweg release.
+    pub async fn revoke_scram_logins(
+        &self,
+        user: &str,
+        hash: ScramHash,
+        password: &str,
+    ) -> Result<(), Error> {
+        let upsertion = ScramCredentialUpsertion {
+            unknown_tags: UnknownTags::single(REVOKE_LOGINS_TAG, Vec::new()),
+            ..upsertion(user, hash, password, ITERATIONS)?
+        };
+        let request = AlterUserScramCredentialsRequest {
+            upsertions: vec![upsertion],
+            ..Default::default()
+        };
+
+        let context = "cannot revoke the user's logins";
+        let result_tags = self.alter_scram_credentials(context, &request).await?;
+        if result_tags.get(REVOKE_LOGINS_TAG).is_none() {
+            return Err(Error::Invalid(format!(
+                "{context}: the password is set, but the controller is Apache Kafka or an earlier Thalweg release. \
+                 Expire the user's delegation tokens, and delete and create the user"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Deletes a user's credential for one SCRAM mechanism. With the last one, Thalweg closes the user's connections
+    /// and removes the user's delegation tokens. The ACLs and quotas remain.
     ///
     /// # Errors
     /// Fails if this client may not alter the cluster, and with `RESOURCE_NOT_FOUND` if there is no such credential.
@@ -119,13 +140,15 @@ impl Admin {
         };
         self.alter_scram_credentials("cannot delete the user's credential", &request)
             .await
+            .map(drop)
     }
 
+    /// Sends a request for one user, and returns the tagged fields of the result.
     async fn alter_scram_credentials(
         &self,
         context: &'static str,
         request: &AlterUserScramCredentialsRequest<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<UnknownTags, Error> {
         let attempt = async || {
             let frame = self
                 .client
@@ -137,9 +160,37 @@ impl Admin {
                 let message = result.error_message.as_deref();
                 Error::check_error_code(context, result.error_code, message)?;
             }
-            Ok(())
+
+            let result = response.results.first();
+            Ok(result
+                .map(|result| result.unknown_tags.clone())
+                .unwrap_or_default())
         };
 
         self.client.with_retries(context, attempt).await
     }
+}
+
+/// Salts and hashes a password.
+fn upsertion<'a>(
+    user: &'a str,
+    hash: ScramHash,
+    password: &str,
+    iterations: NonZeroU32,
+) -> Result<ScramCredentialUpsertion<'a>, Error> {
+    let Ok(count @ ITERATIONS_MIN..=ITERATIONS_MAX) = i32::try_from(iterations.get()) else {
+        return Err(Error::Invalid(format!(
+            "cannot set the password: iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}"
+        )));
+    };
+
+    let salt = channel::random_hex().into_bytes();
+    Ok(ScramCredentialUpsertion {
+        name: user.into(),
+        mechanism: hash.code(),
+        iterations: count,
+        salted_password: hash.salted_password(password, &salt, iterations).into(),
+        salt: salt.into(),
+        ..ScramCredentialUpsertion::default()
+    })
 }

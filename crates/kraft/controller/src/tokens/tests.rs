@@ -343,3 +343,45 @@ fn tokens_are_disabled_without_a_secret_key() {
         Err(ErrorCode::DelegationTokenAuthDisabled)
     );
 }
+
+#[test]
+fn tokens_go_with_the_last_credential_of_their_owner_or_requester() {
+    use protocol::messages::alter_user_scram_credentials_request::{
+        AlterUserScramCredentialsRequest, ScramCredentialDeletion,
+    };
+
+    let mut controller = controller_with_tokens();
+    for (requester, owner) in [
+        ("User:alice", "alice"),
+        ("User:alice", "bob"),
+        ("User:bob", "alice"),
+        ("User:bob", "bob"),
+    ] {
+        let request = CreateDelegationTokenRequest {
+            owner_principal_type: Some("User".into()),
+            owner_principal_name: Some(owner.into()),
+            ..CreateDelegationTokenRequest::default()
+        };
+        create(&mut controller, requester, &request).unwrap();
+    }
+    for hash in [auth::ScramHash::Sha256, auth::ScramHash::Sha512] {
+        let credential = auth::ScramCredential::for_unknown_user(hash, "alice", b"secret");
+        controller.apply(&crate::scram_record("alice", hash, credential).0);
+    }
+
+    let remaining_tokens = [1, 2].map(|mechanism| {
+        let request = AlterUserScramCredentialsRequest {
+            deletions: vec![ScramCredentialDeletion {
+                name: "alice".into(),
+                mechanism,
+                ..ScramCredentialDeletion::default()
+            }],
+            ..AlterUserScramCredentialsRequest::default()
+        };
+        let decision = controller.alter_scram_credentials(&request);
+        apply_records(&mut controller, decision);
+        controller.image().delegation_tokens().count()
+    });
+
+    assert_eq!(remaining_tokens, [4, 1]);
+}

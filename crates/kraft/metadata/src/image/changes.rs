@@ -29,6 +29,8 @@ pub struct MetadataChanges {
     pub configs: BTreeSet<(i8, String)>,
     /// Brokers that were registered, changed or removed.
     pub brokers: BTreeSet<NodeId>,
+    /// The SCRAM users who were deleted, even if they exist again, or whose logins were revoked with a new password.
+    pub revoked_users: BTreeSet<String>,
     /// Whether feature levels changed.
     pub features: bool,
     /// Whether ACLs were added or removed.
@@ -142,6 +144,13 @@ impl MetadataChanges {
             }
         }
 
+        // Without the records, a user with another password may have been deleted and created again.
+        for (key @ (_, user), credential) in &before.scram {
+            if after.scram.get(key) != Some(credential) {
+                changes.revoked_users.insert(user.clone());
+            }
+        }
+
         changes
     }
 
@@ -164,6 +173,7 @@ impl MetadataChanges {
         self.removed_replicas.extend(later.removed_replicas);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
+        self.revoked_users.extend(later.revoked_users);
 
         self.features |= later.features;
         self.acls |= later.acls;

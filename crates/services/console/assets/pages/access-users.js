@@ -85,15 +85,16 @@ function setPassword(page, user) {
     danger: Boolean(user),
     fields: () => [
       user
-        ? callout("warn", "The old password stops working immediately. Open connections stay authenticated.",
+        ? callout("warn", "The old password stops working immediately. Open connections are closed after a grace period.",
           user.principal === page.session.user && " This is your own user: log in again afterward.")
         : field("Name", h("input", { name: "user", required: true, autofocus: true, autocomplete: "off" })),
       field("Password", h("input", { name: "password", type: "password", autocomplete: "new-password" }),
         "Leave empty to generate a strong password."),
       field("SCRAM mechanisms", select(mechanisms, { name: "mechanism" }), "PostgreSQL clients need SCRAM-SHA-256."),
+      user && checkbox("Close the user's connections now, and remove the user's delegation tokens", { name: "revoke" }),
     ],
     submit: async (values) => {
-      const body = { name: values.user?.trim(), password: values.password || null, mechanism: values.mechanism || null };
+      const body = { name: values.user?.trim(), password: values.password || null, mechanism: values.mechanism || null, revoke: Boolean(values.revoke) };
       const { name, password } = await post(user ? path("api", "access", "users", user.name) : "/api/access/users", body);
       if (password) showPassword(page, name, password);
       return user ? `Changed the password of ${name}.` : `Created user ${name}.`;
@@ -130,7 +131,7 @@ function deleteUser(page, data, user) {
     confirmName: name,
     fields: options.length ? () => options.map(([key, label]) => checkbox(label, { name: key })) : undefined,
     review: (values) => [
-      `${name} can no longer log in with a SCRAM password. Open connections stay authenticated until they close.`,
+      `${name} can no longer log in with a SCRAM password. The user's connections are closed, and delegation tokens removed.`,
       user.principal === page.session.user && callout("warn", "This is your own user. You may not be able to log in again."),
       aclSummary(values.acls ? "ACLs to delete" : "ACLs to keep", acls),
       values.acls ? defaultAccessWarnings(data, [], acls) : acls.length > 0 && remains("ACLs"),

@@ -86,9 +86,16 @@ async fn set_password(
         parse_password(&body["password"])?
     };
 
+    let revokes_logins = optional_flag(body, "revoke")?;
+
     ctx.admin
         .replace_scram_password(name, &password, &hashes, previous)
         .await?;
+    if revokes_logins {
+        ctx.admin
+            .revoke_scram_logins(name, hashes[0], &password)
+            .await?;
+    }
 
     Ok(ok_json_response(&PasswordSet {
         name,

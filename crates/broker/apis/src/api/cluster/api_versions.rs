@@ -1,9 +1,11 @@
 //! ApiVersions (KIP-35, KIP-511, KIP-584, KIP-1242): the APIs that this listener supports and the cluster's finalized
 //! features.
 
+use crate::Broker;
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::request::caller::Caller;
 use crate::request::identity::PrincipalAndHost;
+use crate::request::open_logins::{Credential, Login};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
 use metadata::MetadataImage;
@@ -28,11 +30,13 @@ const EXPECTED_NODE_MIN_VERSION: i16 = 5;
 
 /// Records the client's software and requested identity on the connection, and responds with the supported APIs.
 pub(crate) fn handle(
-    context: &NodeContext,
+    broker: &Broker,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     request: &ApiVersionsRequest<'_>,
 ) -> Reply {
+    let context = &*broker.context;
+
     if caller.version() >= CLIENT_SOFTWARE_MIN_VERSION {
         match client_software(request) {
             Ok(software) => cx.client = software,
@@ -48,7 +52,7 @@ pub(crate) fn handle(
 
     let mut unknown_tags = UnknownTags::default();
     if let Some(requested_identity) = request.unknown_tags.get(IDENTITY_TAG) {
-        match apply_requested_identity(caller, &mut cx.session, requested_identity) {
+        match apply_requested_identity(broker, caller, cx, requested_identity) {
             Ok(identity_tag) => unknown_tags = identity_tag,
             Err(error) => return caller.reply_error(request, &error),
         }
@@ -106,10 +110,12 @@ fn check_expected_node(
 /// requests. An empty value leaves the identity unchanged. Returns the connection's resulting identity as a tagged
 /// field. See [`IDENTITY_TAG`].
 fn apply_requested_identity(
+    broker: &Broker,
     caller: &Caller,
-    session: &mut Session,
+    cx: &mut ConnectionContext<Session>,
     requested_identity: &[u8],
 ) -> Result<UnknownTags, ApiError> {
+    let session = &mut cx.session;
     if session.needs_authentication() {
         return Err(ApiError::new(
             ErrorCode::IllegalSaslState,
@@ -124,7 +130,18 @@ fn apply_requested_identity(
         };
 
         caller.check_impersonation(&user.principal)?;
-        session.impersonate(user);
+
+        let login = Login {
+            user: user.principal.as_borrowed().name.to_owned(),
+            credential: Credential::Impersonation,
+            is_on_node_listener: false,
+            closer: cx.closer.clone(),
+        };
+        let open_logins = &broker.authentication.open_logins;
+        let open_login = open_logins
+            .register(login, broker.context.clock.wall_time())
+            .expect("an impersonation has no credential that could be invalid");
+        session.impersonate(user, open_login);
     }
 
     let identity = session.identity().principal_and_host();

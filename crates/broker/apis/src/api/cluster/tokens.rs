@@ -4,11 +4,12 @@
 //! other tokens. See attack S36 in `docs/internals/attacks.md`.
 
 use crate::Broker;
-use crate::api::forwarding::reply_via_controller;
+use crate::api::forwarding::{reply_via_controller, send_to_controller};
 use crate::request::caller::Caller;
 use crate::request::identity::AuthenticationMethod;
 use authorizer::{Operation, Principal, Resource, ResourceType};
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
 use protocol::messages::delegation_token_record::DelegationTokenRecord;
@@ -22,10 +23,14 @@ use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequ
 use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 use types::{ApiError, ErrorCode};
 
 /// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
+/// How long a new token may take to reach this node's metadata, and how often that is checked.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLICATION_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The sentinel for no timestamp.
 const NO_TIMESTAMP: i64 = -1;
 /// The first version whose responses include the token requester.
@@ -59,7 +64,47 @@ pub(crate) fn create(
         return reject_creation(caller, owner, error.code);
     }
 
-    reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
+    let context = Arc::clone(&broker.context);
+    let caller = caller.clone();
+    let request = request.into_owned();
+
+    Reply::Deferred(Box::pin(async move {
+        let result = create_and_replicate(&context, &caller, &request).await;
+        caller.encode_delayed_result(&request, result)
+    }))
+}
+
+/// Creates a token, and waits until this node has applied it. If the caller was deleted just before, the token survives
+/// that deletion. The wait ensures that the caller's connection is then closed before it receives the HMAC.
+async fn create_and_replicate(
+    context: &NodeContext,
+    caller: &Caller,
+    request: &CreateDelegationTokenRequest<'static>,
+) -> Result<CreateDelegationTokenResponse<'static>, ApiError> {
+    let response =
+        send_to_controller(context, caller, TIMEOUT_MS, caller.version(), request).await?;
+    if response.error_code != ErrorCode::None.code() {
+        return Ok(response);
+    }
+
+    let replicated = async {
+        while context
+            .image()
+            .delegation_token(&response.token_id)
+            .is_none()
+        {
+            tokio::time::sleep(REPLICATION_CHECK_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(REPLICATION_TIMEOUT, replicated)
+        .await
+        .is_err()
+    {
+        let reason = "the token was created, but has not reached this broker; create another";
+        return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
+    }
+
+    Ok(response)
 }
 
 /// Checks that the caller may create a token that belongs to `owner` (KIP-373).

@@ -25,7 +25,7 @@ mod wait;
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
-    connection: Option<&mut Session>,
+    mut connection: Option<&mut Session>,
     request: &FetchRequest<'_>,
 ) -> Reply {
     let follower = plan::follower_of(request, caller.version());
@@ -34,6 +34,12 @@ pub(crate) fn handle(
         None => RequestKind::ConsumerFetch,
     };
     caller.trace(|trace| trace.set_kind(kind));
+
+    if follower.is_some()
+        && let Some(session) = &mut connection
+    {
+        session.on_node_request(caller);
+    }
 
     let partition_counts = request.topics.iter().map(|topic| topic.partitions.len());
     if let Err(reason) = check_partition_counts(&broker.context.metrics.limits, partition_counts) {

@@ -43,6 +43,7 @@ pub(super) struct MetadataDerivedSettings {
     replicas: Arc<ReplicaFetcherManager>,
     authentication: Arc<Authentication>,
     metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
 }
 
 impl MetadataDerivedSettings {
@@ -77,6 +78,7 @@ impl MetadataDerivedSettings {
             replicas: Arc::clone(replicas),
             authentication: settings.authentication,
             metrics: Arc::clone(metrics),
+            clock: Arc::clone(clock),
         }
     }
 
@@ -88,6 +90,9 @@ impl MetadataDerivedSettings {
         changes: &MetadataChanges,
         is_first: bool,
     ) {
+        let open_logins = &self.authentication.open_logins;
+        open_logins.on_metadata_update(self.clock.monotonic(), image, &changes.revoked_users);
+
         if is_first || changes.acls {
             self.authorization.on_metadata_update(image);
         }

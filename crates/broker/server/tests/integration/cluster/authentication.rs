@@ -4,7 +4,7 @@
 
 use super::nodes::Cluster;
 use crate::cluster::{WAIT_TIMEOUT, consume_values, create_topic, produce};
-use auth::{Credentials, Mechanism, SaslClient, ScramHash, Secret};
+use auth::{Credentials, Mechanism, SaslClient, ScramHash};
 use client::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use client::{
     Admin, Client, ClientOptions, ConfigResource, NewTopic, PoolId, Producer, ProducerOptions,
@@ -12,7 +12,7 @@ use client::{
 use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
 use protocol::frame;
 use protocol::messages::alter_user_scram_credentials_request::{
-    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+    AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
@@ -379,73 +379,6 @@ pub(crate) async fn scram_login(
             None => return Ok(response.session_lifetime_ms),
         }
     }
-}
-
-/// As in Kafka 4.4.0, a deleted SCRAM user's connections stay open until they must re-authenticate.
-#[tokio::test]
-async fn deleted_scram_user_stays_connected_until_reauthentication() {
-    let cluster = Cluster::start_with(
-        "login-deleted",
-        1,
-        1,
-        &[
-            SASL_PLAINTEXT_CONFIGS,
-            &[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")],
-        ]
-        .concat(),
-    );
-    cluster.wait_ready().await;
-    let admin = client_options(client_security(
-        "SASL_PLAINTEXT",
-        "PLAIN",
-        "alice",
-        "alice-secret",
-    ));
-    let admin = Client::connect(&cluster.bootstrap_servers(), admin)
-        .await
-        .expect("alice should authenticate");
-    scram_user(&admin, "bob", "bob-secret").await;
-    let bob = Credentials::Password {
-        user: "bob".into(),
-        password: Secret::new("bob-secret"),
-        is_token: false,
-    };
-    let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
-        .await
-        .expect("the connection should open");
-    assert_eq!(scram_login(&channel, &bob).await, Ok(3_600_000));
-    let deletion = ScramCredentialDeletion {
-        name: "bob".into(),
-        mechanism: 1,
-        ..ScramCredentialDeletion::default()
-    };
-    let request = AlterUserScramCredentialsRequest {
-        deletions: vec![deletion],
-        ..Default::default()
-    };
-    let controller = admin
-        .controller_channel()
-        .await
-        .expect("the client should connect to the controller");
-    let frame = admin
-        .send(&controller, &request)
-        .await
-        .expect("the request should get a response");
-    assert_eq!(
-        frame.decode().expect("the response should decode").results[0].error_code,
-        0
-    );
-    send_metadata_request(&channel)
-        .await
-        .expect("the deleted user's connection should stay open");
-    assert_eq!(
-        scram_login(&channel, &bob).await,
-        Err(ErrorCode::SaslAuthenticationFailed)
-    );
-    assert!(
-        send_metadata_request(&channel).await.is_err(),
-        "the connection should be closed"
-    );
 }
 
 /// After SaslHandshake v0, SASL tokens are sent as bare size-prefixed frames, as clients did before Kafka 1.0.

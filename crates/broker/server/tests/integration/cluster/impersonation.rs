@@ -29,7 +29,7 @@ async fn connect_as(cluster: &Cluster, user: &str) -> Channel {
         .expect("the user should authenticate")
 }
 
-async fn impersonate(channel: &Channel, user: &str) -> i16 {
+pub(super) async fn impersonate(channel: &Channel, user: &str) -> i16 {
     let request = ApiVersionsRequest {
         client_software_name: "test".into(),
         client_software_version: "1".into(),

@@ -41,7 +41,10 @@ const SASL_CONFIGS: &[(&str, &str)] = &[
     ("connection.failed.authentication.delay.ms", "0"),
 ];
 
-async fn create_token(client: &Client, node: i32) -> CreateDelegationTokenResponse<'static> {
+pub(super) async fn create_token(
+    client: &Client,
+    node: i32,
+) -> CreateDelegationTokenResponse<'static> {
     let channel = client
         .channel(PoolId::SHARED, node)
         .await
@@ -59,7 +62,7 @@ async fn create_token(client: &Client, node: i32) -> CreateDelegationTokenRespon
         .into_owned()
 }
 
-fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
+pub(super) fn token_credentials(mechanism: &str, id: &str, secret: &str) -> Arc<ClientSecurity> {
     let value = |name: &str| {
         Some(match name {
             "security.protocol" => "SASL_PLAINTEXT".to_owned(),
