@@ -60,6 +60,7 @@ mod sql_dbt;
 mod sql_front_ends;
 mod sql_scans;
 mod sql_service;
+mod sql_standalone;
 pub(crate) mod table;
 mod test_broker;
 mod tiered_storage;
@@ -349,6 +350,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("services_apply_or_reject_topic_options_in_sql_statements", permissions::sql_topic_options_apply),
     ("sql_front_ends_return_the_same_rows", sql_front_ends::return_the_same_rows),
     ("sql_servers_of_a_cluster_agree_and_replace_each_other", sql_front_ends::cluster_has_one_catalog),
+    ("sql_outside_a_node_protects_its_users_records", sql_standalone::protects_records),
     ("sql_shell_and_console_act_as_their_user", permissions::sql_shell_and_console_act_as_user),
     ("http_services_serve_openapi_and_server_sent_events", http::sse_and_openapi),
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiered_storage::works_with_flaky_s3),

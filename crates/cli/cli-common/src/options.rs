@@ -36,7 +36,7 @@ pub struct HttpOptions {
     /// A PEM file with this service's key and certificate, for --listen https://HOST:PORT
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// Allow unauthenticated access to the port from other machines
+    /// Allow unauthenticated access to the port from other machines, or to the service's own Kafka credentials
     #[arg(long)]
     insecure_listener: bool,
     /// The maximum number of concurrent requests from one IP address
@@ -120,10 +120,25 @@ impl HttpOptions {
     /// Opens the listener of an HTTP service, such as the REST proxy, that runs on its own instead of as part of a
     /// node.
     pub fn listen(&self, address: &str, access: &ClusterAccess) -> Result<Listener, Failure> {
+        self.check_credentials_are_guarded(access)?;
+
         Ok(Listener::open(
             address,
             &self.listener_options(address, access)?,
         )?)
+    }
+
+    /// Fails if a service would lend its Kafka credentials to clients that do not log in, unless the operator allows it.
+    pub fn check_credentials_are_guarded(&self, access: &ClusterAccess) -> Result<(), Failure> {
+        let lends_credentials = access.service.has_credentials() && access.logins.is_none();
+        if lends_credentials && !self.insecure_listener {
+            return Err(Failure::msg(
+                "users cannot log in to this service with a certificate or a Kerberos ticket, so every user of this \
+                 machine would have the permissions of the client config. Use a client config with a password or a \
+                 token, or accept this with --insecure-listener",
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -509,7 +524,38 @@ pub fn parse_feature_level(text: &str) -> Result<(String, i16), SettingError> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Properties, client_options};
+    use super::{Duration, HttpOptions, Properties, client_options};
+
+    #[test]
+    fn service_lends_its_credentials_without_a_login_only_on_request() {
+        let certificate = "security.protocol=SSL\nssl.keystore.location=key.pem";
+
+        for (config, insecure_listener, is_allowed) in [
+            (certificate, false, false),
+            (certificate, true, true),
+            (
+                "security.protocol=SASL_SSL\nsasl.mechanism=GSSAPI",
+                false,
+                false,
+            ),
+            (
+                "security.protocol=SASL_SSL\nsasl.mechanism=PLAIN",
+                false,
+                true,
+            ),
+            ("security.protocol=SSL", false, true),
+        ] {
+            let http = HttpOptions {
+                tls_key: None,
+                insecure_listener,
+                max_connections_per_ip: 1,
+            };
+            let access = http.cluster_access("127.0.0.1:1", &Properties::parse(config));
+
+            let listener = http.listen("127.0.0.1:0", &access);
+            assert_eq!(listener.is_ok(), is_allowed, "{config}");
+        }
+    }
 
     #[test]
     fn client_config_sets_timeouts_and_buffers_unless_timeout_is_given() {

@@ -71,7 +71,7 @@ pub struct ShellArgs {
     #[arg(long)]
     pub local: bool,
     /// After running the statements, serve PostgreSQL clients such as psql on this local port; 0 picks a free port.
-    /// Implies --local
+    /// If the client config has credentials, they need a password. Implies --local
     #[arg(long, value_name = "PORT")]
     pub postgres: Option<u16>,
     /// Schema registry for Avro, Protobuf and JSON Schema. Implies --local [default: schema.registry.url in the client
@@ -83,7 +83,10 @@ pub struct ShellArgs {
     pub connection: ConnectionArgs,
 }
 
-/// Run the SQL server for any Kafka cluster; all of its users share one Kafka identity
+/// Run the SQL server for any Kafka cluster, as one Kafka user
+///
+/// If the client config has a user name and a password, clients log in with those. With other credentials, they log in
+/// as `sql`, with the generated password in the file `password` of the state directory.
 #[derive(Args)]
 #[command(after_help = examples!("thalweg sql-server --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8088"))]
 pub struct ServerArgs {
@@ -101,7 +104,7 @@ pub struct ServerArgs {
     /// The directory for the local state of queries
     #[arg(long, value_name = "DIR", default_value = "thalweg-sql-state")]
     pub state_dir: PathBuf,
-    /// Start although the client config has credentials. Every client then acts as that Kafka user, without a login
+    /// Require no login although the client config has credentials. Everyone who reaches a port acts as that Kafka user
     #[arg(long)]
     pub share_kafka_identity: bool,
     /// HTTP listener options.

@@ -7,6 +7,7 @@
 mod console_statement;
 mod server;
 mod shell;
+mod standalone_login;
 mod surge_demo;
 
 use clap::{Parser, Subcommand};

@@ -2,6 +2,7 @@
 
 mod disk_reserve;
 
+use crate::standalone_login;
 use auth::{AuthError, BearerToken, CredentialStore, ScramCredential, ScramHash, Secret};
 use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::hardening::restrict_umask;
@@ -17,9 +18,7 @@ use sql_server::{
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use supervisor::{
-    AnonymousAccess, ClusterAccess, NodeApi, NodeConnection, ServicePort, SupervisedProcess,
-};
+use supervisor::{NodeApi, NodeConnection, ServicePort, SupervisedProcess};
 use telemetry::LogLevels;
 
 /// Runs the SQL server as a child process of a node. The parent node authorizes requests and stores user credentials.
@@ -92,27 +91,21 @@ fn query_options(child: &SupervisedProcess) -> Result<QueryOptions, Failure> {
     })
 }
 
-/// Runs the SQL server against any Kafka cluster. The Kafka protocol cannot check one user's ACLs over another user's
-/// connection. The server therefore does not authenticate its clients, and every client acts as the server's own Kafka
-/// user.
+/// Runs the SQL server against any Kafka cluster. Every client acts as the server's own Kafka user.
 pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     restrict_umask();
     let access = args.connection.service_access(&args.http)?;
-    if access.service.has_credentials() && !args.share_kafka_identity {
-        return Err(Failure::msg(
-            "the client config has credentials, but this server cannot authenticate its own clients: everyone who \
-             reaches its ports would have the permissions of that Kafka user. Use the SQL server of a node \
-             (`thalweg server --sql`), or accept this with --share-kafka-identity",
-        ));
-    }
 
-    let access = ClusterAccess {
-        anonymous: AnonymousAccess::Trusted,
-        logins: None,
-        ..access
+    let account = if args.share_kafka_identity {
+        None
+    } else {
+        standalone_login::account(&access, || generated_password(&args.state_dir))?
     };
-    let options = args.http.listener_options(&args.listen, &access)?;
+    let options = ListenerOptions {
+        has_authentication: account.is_some(),
+        ..args.http.listener_options(&args.listen, &access)?
+    };
     let listener = Listener::open(&args.listen, &options)?;
 
     let engine = Engine::start(
@@ -122,12 +115,13 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
         &QueryOptions::default(),
     )?;
 
-    let auth_config = access.auth_config()?;
+    let accounts = account.as_ref().map(standalone_login::postgres_accounts);
+    let auth_config = AuthConfig::with_service_permissions(account);
     let mut services = Vec::new();
     if let Some(address) = &args.postgres {
         let postgres = open_postgres_listener(address, &options)?;
         let gate = postgres_gate(&postgres, &listener, &auth_config);
-        let login = PostgresLogin::new(gate, None, options.tls);
+        let login = PostgresLogin::new(gate, accounts, options.tls);
         services.push(start_postgres(&engine, postgres, login)?);
     }
 
@@ -136,10 +130,21 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     serve_until_shutdown(&services, || announce_ready(args.connection.output, url))
 }
 
+fn generated_password(state_dir: &Path) -> Result<Secret, Failure> {
+    let file = state_dir.join("password");
+    let password = standalone_login::stored_password(&file)
+        .map_err(|error| Failure::msg(format!("cannot use {}: {error}", file.display())))?;
+
+    let user = standalone_login::GENERATED_USER;
+    tracing::info!(user, file = %file.display(), "clients log in with a generated password");
+    Ok(password)
+}
+
 /// Opens the Postgres listener with the HTTP listener's `options`, but without TLS, which that protocol negotiates.
 fn open_postgres_listener(address: &str, options: &ListenerOptions) -> Result<Listener, Failure> {
     let postgres_options = ListenerOptions {
         tls: None,
+        protocol_protects_passwords: true,
         limits: postgres_limits(&options.limits),
         ..options.clone()
     };

@@ -42,7 +42,7 @@ pub(crate) async fn run(command: ShellArgs) -> Result<(), Failure> {
         return outcome;
     };
     let outcome = match (outcome, command.postgres) {
-        (Ok(()), Some(port)) => session.serve_postgres(port).await,
+        (Ok(()), Some(port)) => session.serve_postgres(port, &command.connection).await,
         (Ok(()), None) if !is_interactive => session.wait_for_queries().await,
         (outcome, _) => outcome,
     };

@@ -26,7 +26,7 @@ pub struct DeadLetterOptions {
     /// The configs with which a dead-letter topic is created.
     pub topic_configs: Vec<(&'static str, &'static str)>,
     /// Whether a dead-letter record has the key, value and headers of the original record. Default: `true`. A record of
-    /// more than 1,000,000 bytes is never copied.
+    /// more than 1,000,000 bytes is never copied. If `false`, only the log has the error message, which can quote them.
     pub copies_records: bool,
     /// Whether to only log a record if the cluster refuses to create the dead-letter topic. By default, the application
     /// stops.
@@ -119,7 +119,7 @@ impl DeadLetter {
 
         let partition = self.partition.to_string();
         let offset = self.offset.to_string();
-        let reason: String = self.reason.chars().take(REASON_CHARS_MAX).collect();
+        let reason = self.message(copies_record);
         headers.extend([
             text_header("__streams.errors.message", &reason),
             text_header("__streams.errors.topic", &self.topic),
@@ -139,6 +139,20 @@ impl DeadLetter {
         };
         producer.send(topic, &dead_letter).await?;
         Ok(())
+    }
+
+    /// Returns the error message, or only the kind of failure if the message must not quote the record.
+    fn message(&self, copies_record: bool) -> String {
+        if copies_record {
+            return self.reason.chars().take(REASON_CHARS_MAX).collect();
+        }
+
+        let failure = match self.kind {
+            FailureKind::Decoding => "could not be decoded",
+            FailureKind::Processing | FailureKind::Rejected => "could not be processed",
+            FailureKind::Late => "arrived too late",
+        };
+        format!("the record {failure}; the log has the details")
     }
 
     /// Returns why the original key, value and headers are not copied, or `None` if they are.
@@ -167,6 +181,24 @@ fn text_header<'a>(key: &'a str, value: &'a str) -> Header<'a> {
 #[cfg(test)]
 mod tests {
     use super::{CONTENT_BYTES_MAX, DeadLetter, FailureKind, Headers};
+
+    #[test]
+    fn message_does_not_quote_a_record_that_may_not_be_copied() {
+        let dead_letter = DeadLetter {
+            kind: FailureKind::Rejected,
+            topic: "t".to_owned(),
+            partition: 0,
+            offset: 0,
+            timestamp_ms: 0,
+            key: None,
+            value: None,
+            headers: Headers(Vec::new()),
+            reason: "cannot cast 'secret' to INT".to_owned(),
+        };
+
+        assert!(dead_letter.message(true).contains("secret"));
+        assert!(!dead_letter.message(false).contains("secret"));
+    }
 
     #[test]
     fn oversized_record_is_not_copied() {

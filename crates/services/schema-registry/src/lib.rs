@@ -34,7 +34,7 @@ use topic::SchemasTopic;
 pub use topic::{SCHEMAS_TOPIC, SchemaSnapshot, load_schemas};
 pub use users::{
     AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, FailedLogin,
-    FailedLoginCallback, LoginConfig, LoginGate, ServicePort, User,
+    FailedLoginCallback, LoginConfig, LoginGate, ServiceAccount, ServicePort, User,
 };
 
 /// Read and write access to a cluster's schemas, for applications other than the registry. Must be used inside a

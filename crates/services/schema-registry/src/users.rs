@@ -15,7 +15,9 @@ use axum::Router;
 use axum::extract::State;
 use axum::middleware::{Next, from_fn_with_state};
 use client::{Admin, AuthorizedOperations, Client, ClientOptions};
-pub use config::{AnonymousPolicy, AuditCallback, AuthConfig, AuthzDecision, LoginConfig};
+pub use config::{
+    AnonymousPolicy, AuditCallback, AuthConfig, AuthzDecision, LoginConfig, ServiceAccount,
+};
 use http_server::{Request, Response};
 use login_gate::LOGIN_CHECK_INTERVAL;
 pub use login_gate::LoginGate;
@@ -108,6 +110,10 @@ impl AuthenticatedUsers {
         credentials: Option<Credentials>,
         host: IpAddr,
     ) -> Result<Arc<User>, RegistryError> {
+        if let Some(account) = &self.auth_config.service_account {
+            return self.log_in_as(account, credentials, host).await;
+        }
+
         // Without a login configuration, credentials are ignored.
         let login = match (&self.auth_config.login_config, &credentials) {
             (Some(config), Some(credentials)) => Some(Login {
@@ -137,6 +143,31 @@ impl AuthenticatedUsers {
 
         self.cache_user(key, login, &user);
         Ok(user)
+    }
+
+    /// Returns a user with the service's permissions if `credentials` are those of `account`.
+    async fn log_in_as(
+        &self,
+        account: &ServiceAccount,
+        credentials: Option<Credentials>,
+        host: IpAddr,
+    ) -> Result<Arc<User>, RegistryError> {
+        let Some(Credentials::Password { user, password, .. }) = credentials else {
+            let message =
+                "authentication required: log in with this server's username and password";
+            return Err(RegistryError::new(401, message));
+        };
+
+        if password != account.password || user != account.user {
+            self.gate.reject_login(host, &user).await;
+            let message =
+                "authentication failed: this server accepts only its own username and password";
+            return Err(RegistryError::new(401, message));
+        }
+
+        Ok(Arc::new(
+            self.connect(None, &user, host, user.clone()).await?,
+        ))
     }
 
     fn cache_key(&self, login: Option<Login<'_>>, host: IpAddr) -> String {

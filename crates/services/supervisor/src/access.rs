@@ -133,6 +133,7 @@ impl ClusterAccess {
         Ok(AuthConfig {
             anonymous_policy,
             login_config,
+            service_account: None,
             node,
             audit_callback: None,
             failed_login_callback: None,

@@ -11,6 +11,7 @@ mod clients;
 mod copy;
 mod cutover;
 mod datums;
+mod dead_letter_copies;
 mod engine;
 mod error;
 mod interrupt;

@@ -2,12 +2,13 @@
 //! because queries consume their input independently.
 
 use crate::cutover::check_progress_is_complete;
+use crate::dead_letter_copies::DeadLetterCopies;
 use crate::error::Error;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::query_resources::{DEAD_LETTER_POLICY, dead_letter_topic, derived_from_config};
 use crate::threads::{CLIENT_ID, JobSpawner, QueryThreadPool};
 use crate::user_clients::{BrokerIdentity, UserClients};
-use client::Admin;
+use client::{Admin, Client};
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::{PersistentQuery, QueryControl};
 use std::collections::BTreeMap;
@@ -133,8 +134,9 @@ pub(crate) struct QuerySettings {
     /// The permissions of the query's user, if the cluster has ACLs. The query fails while they are insufficient.
     pub(crate) permissions: Option<Permissions>,
     pub(crate) is_paused: bool,
-    /// Whether dead-letter records contain the original records, or only their positions.
-    pub(crate) copies_dead_letters: bool,
+    /// Whether dead-letter records contain the original records, or only their positions. `None` if that depends on
+    /// whether the brokers have ACLs.
+    pub(crate) copies_dead_letters: Option<bool>,
     /// The IDs that the query's topics had when it was created, if they were stored.
     pub(crate) original_topic_ids: BTreeMap<String, Uuid>,
     pub(crate) origin: QueryOrigin,
@@ -230,9 +232,6 @@ impl QueryRunner {
         query: Arc<PersistentQuery>,
         is_paused: bool,
     ) {
-        // A cluster that authenticates clients may allow users to read the dead-letter topic but not the sources.
-        let copies_dead_letters = self.options.client.channel.security.is_none();
-
         let identity = QueryIdentity {
             id: id.to_owned(),
             application: application.to_owned(),
@@ -241,7 +240,7 @@ impl QueryRunner {
         let settings = QuerySettings {
             permissions: None,
             is_paused,
-            copies_dead_letters,
+            copies_dead_letters: None,
             original_topic_ids: BTreeMap::new(),
             origin: QueryOrigin::ThisCluster,
         };
@@ -265,7 +264,6 @@ impl QueryRunner {
 
         let skipped = Arc::new(SkipCounters::default());
         let mut options = self.options_for(&query, &skipped);
-        options.dead_letters.copies_records = copies_dead_letters;
         options.original_topic_ids = original_topic_ids;
         // With ACLs, the internal topics must be hidden from users who may not read the sources or the result.
         if permissions.is_some() {
@@ -286,6 +284,7 @@ impl QueryRunner {
             identity: identity.clone(),
             query: Arc::clone(&query),
             options,
+            copies_dead_letters,
             permissions,
             origin,
             report: Arc::clone(&self.report),
@@ -554,11 +553,19 @@ pub(crate) fn query_not_found(id: &str) -> Error {
     ))
 }
 
+/// Why a query's application has ended without an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RunEnd {
+    Stopped,
+    SettingsOutdated,
+}
+
 /// The task that runs one query on its worker thread.
 struct PersistentQueryTask {
     identity: QueryIdentity,
     query: Arc<PersistentQuery>,
     options: StreamsOptions,
+    copies_dead_letters: Option<bool>,
     permissions: Option<Permissions>,
     origin: QueryOrigin,
     report: QueryFailureCallback,
@@ -623,27 +630,34 @@ impl PersistentQueryTask {
             Box::pin(check).await?;
         }
 
+        while self.run_application(&client).await? == RunEnd::SettingsOutdated {}
+        Ok(())
+    }
+
+    async fn run_application(&self, client: &Client) -> Result<RunEnd, Error> {
+        let copies = DeadLetterCopies::decide(self.copies_dead_letters, client).await;
+        let mut options = self.options.clone();
+        options.dead_letters.copies_records = copies.is_enabled();
+
         let app = App::new(
             &self.identity.application,
             |builder| self.query.define_topology(builder),
-            self.options.clone(),
+            options,
         )?;
 
         let handle = app.handle();
-        let mut revocation = None;
+        let mut end = Ok(RunEnd::Stopped);
         let stop = async {
             tokio::select! {
                 () = self.forward_control_requests(handle) => {}
-                error = self.wait_for_revocation(), if self.permissions.is_some() => revocation = Some(error),
+                () = copies.wait_until_outdated() => end = Ok(RunEnd::SettingsOutdated),
+                error = self.wait_for_revocation(), if self.permissions.is_some() => end = Err(error),
             }
         };
-        let application = app.run_on_current_thread((*client).clone(), stop);
+        let application = app.run_on_current_thread(client.clone(), stop);
         supervise(application, &self.skipped).await?;
 
-        match revocation {
-            Some(error) => Err(error),
-            None => Ok(()),
-        }
+        end
     }
 
     fn authorize(&self) -> Result<(), Error> {

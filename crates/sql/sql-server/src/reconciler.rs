@@ -195,9 +195,10 @@ impl Reconciler {
         };
 
         // With ACLs, a copy of a record needs the consent of the query's author.
+        let has_known_acls = self.shared.authorizer.is_some();
         let copies_dead_letters = query
             .copies_dead_letters()
-            .unwrap_or(self.shared.authorizer.is_none());
+            .or(has_known_acls.then_some(false));
         let settings = QuerySettings {
             permissions: self.shared.permissions(identity.user.clone()),
             is_paused: query.is_paused,

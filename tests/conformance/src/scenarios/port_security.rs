@@ -35,6 +35,8 @@ enum Rule {
     FailedLogin,
     /// The right password is rejected if its user may log in only with a certificate.
     CertificateOnlyUser,
+    /// A server that acts as one Kafka user rejects the right password of another.
+    OtherUser,
     /// An ACL for another address than the client's grants nothing.
     Deny,
     /// That denial is recorded with the user and the client's address.
@@ -60,8 +62,14 @@ const RULES: [Rule; 10] = [
     Rule::Quota,
 ];
 
-/// The rules that apply to a server without users.
-const RULES_WITHOUT_USERS: [Rule; 2] = [Rule::Allow, Rule::TlsRequired];
+/// The rules that apply to a server that admits only its own Kafka user.
+const RULES_WITH_OWN_USER: [Rule; 5] = [
+    Rule::Allow,
+    Rule::TlsRequired,
+    Rule::NoLogin,
+    Rule::FailedLogin,
+    Rule::OtherUser,
+];
 
 /// One deployment of a port.
 struct Target<'a> {
@@ -125,13 +133,7 @@ impl<'a> Target<'a> {
         let (mut command, rules) = match row.standalone {
             Standalone::Impossible => return Ok(None),
             Standalone::WithUsers(arguments) => (command(arguments), &RULES[..]),
-            Standalone::WithoutUsers(arguments) => {
-                let mut command = command(arguments);
-                check_refusal_to_start(&mut command).context(&user)?;
-
-                command.arg("--share-kafka-identity");
-                (command, &RULES_WITHOUT_USERS[..])
-            }
+            Standalone::WithOwnUser(arguments) => (command(arguments), &RULES_WITH_OWN_USER[..]),
         };
 
         let process = ChildProcess::start(&mut command, &cluster.path(&format!("{user}.log")))?;
@@ -198,6 +200,13 @@ impl<'a> Target<'a> {
                 let login = self.cluster.certificate_only_login();
                 self.expect_read(login, Topic::Open, protocol.login_failed())
             }
+            Rule::OtherUser => {
+                let login = Login::Password {
+                    user: &self.user,
+                    password: PASSWORD,
+                };
+                self.expect_read(login, Topic::Open, protocol.login_failed())
+            }
             Rule::Deny => self.expect_read(self.login(PASSWORD), Topic::Denied, self.row.denied),
             Rule::Audit => self.check_audit(),
             Rule::Revocation => self.check_revocation(),
@@ -222,7 +231,7 @@ impl<'a> Target<'a> {
         };
         await_words(
             self.server(),
-            &["authentication failed", &self.user, address],
+            &["authentication failed", self.admitted_user(), address],
         )?;
 
         // A standalone service has no metrics and no audit log.
@@ -283,7 +292,7 @@ impl<'a> Target<'a> {
             self.user
         ))?;
 
-        // As in Kafka, a broker's connection stays authenticated unless `connections.max.reauth.ms` is set.
+        // A broker's connection has a grace period, which `cluster::revoked_logins` of the server's tests covers.
         if let Some(follower) = follower
             && self.row.port != Port::Kafka
         {
@@ -367,8 +376,15 @@ impl<'a> Target<'a> {
 
     fn login<'p>(&'p self, password: &'p str) -> Login<'p> {
         Login::Password {
-            user: &self.user,
+            user: self.admitted_user(),
             password,
+        }
+    }
+
+    fn admitted_user(&self) -> &str {
+        match (&self.standalone, &self.row.standalone) {
+            (Some(_), Standalone::WithOwnUser(_)) => OPERATOR,
+            _ => &self.user,
         }
     }
 
@@ -391,17 +407,6 @@ impl<'a> Target<'a> {
             _ => client::SERVER_ADDRESS,
         }
     }
-}
-
-fn check_refusal_to_start(command: &mut Command) -> Result<(), TestError> {
-    let output = run_unchecked(command, CLIENT_DEADLINE)?;
-    if output.status.success() {
-        return fail(format!("every client would have acted as {OPERATOR}"));
-    }
-
-    ensure(output.stderr.contains("--share-kafka-identity"), || {
-        format!("unexpected error: {}", output.stderr)
-    })
 }
 
 /// Repeats `attempt` until it succeeds, and returns its last error at the deadline.

@@ -3,13 +3,15 @@
 use super::copy::CopyOutput;
 use super::rows::{RowPrinter, print_listing, print_message, print_warnings};
 use crate::shell::statement::Statement;
+use crate::standalone_login;
+use auth::Secret;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
 use client::{Admin, Client};
 use http_server::{Listener, ListenerLimits, ListenerOptions};
-use schema_registry::ClusterConnectionConfig;
+use schema_registry::{AuthConfig, ClusterConnectionConfig, LoginGate, ServicePort};
 use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome, Type, Value};
 use sql_server::{
     BuiltInRegistry, Error, PostgresLogin, Query, QueryRunner, QueryTimeouts, RemoteRegistry,
@@ -18,6 +20,7 @@ use sql_server::{
 use std::io;
 use std::sync::Arc;
 use streams::StreamsOptions;
+use supervisor::ClusterAccess;
 use tokio::task::LocalSet;
 
 /// A user's SQL session and the queries started in it.
@@ -154,7 +157,11 @@ impl LocalSession {
     }
 
     /// Serves Postgres clients until the process receives a shutdown signal.
-    pub(super) async fn serve_postgres(&self, port: u16) -> Result<(), Failure> {
+    pub(super) async fn serve_postgres(
+        &self,
+        port: u16,
+        connection: &ConnectionArgs,
+    ) -> Result<(), Failure> {
         let session = sql_server::SessionSource::Standalone(Box::new(self.session.clone()));
         let cannot =
             |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
@@ -164,10 +171,10 @@ impl LocalSession {
             ..ListenerOptions::default()
         };
         let listener = Listener::open(&format!("127.0.0.1:{port}"), &options)?;
+        let login = postgres_login(connection)?;
         let mut endings = ShutdownSignals::new()?;
         output::print_line(format_args!("ready {}", listener.address()))?;
 
-        let login = PostgresLogin::trusting_local_clients();
         let clients = LocalSet::new();
         tokio::select! {
             error = clients.run_until(sql_server::serve_postgres(listener, session, login)) => Err(cannot(error)),
@@ -418,4 +425,25 @@ fn to_file_name(name: &str) -> String {
             }
         })
         .collect()
+}
+
+/// Returns the login of the Postgres port, which every user of the machine can reach.
+fn postgres_login(connection: &ConnectionArgs) -> Result<PostgresLogin, Failure> {
+    let mut access = ClusterAccess::unsecured(&connection.bootstrap_servers()?);
+    for (name, value) in connection.load_client_config()?.iter() {
+        let properties = &mut access.service.properties;
+        properties.insert(name.to_owned(), value.to_owned());
+    }
+
+    let account = standalone_login::account(&access, || {
+        let password = network::random_hex();
+        let user = standalone_login::GENERATED_USER;
+        eprintln!("Log in as {user} with the password {password}");
+        Ok(Secret::new(password))
+    })?;
+
+    let accounts = account.as_ref().map(standalone_login::postgres_accounts);
+    let auth_config = AuthConfig::with_service_permissions(account);
+    let gate = LoginGate::new(ServicePort::Postgres, &auth_config, false);
+    Ok(PostgresLogin::new(gate, accounts, None))
 }

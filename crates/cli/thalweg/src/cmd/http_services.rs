@@ -67,7 +67,7 @@ pub(crate) struct ConsoleArgs {
         default_value = "127.0.0.1:8080"
     )]
     listen: String,
-    /// The URL of the SQL server. A console with logins refuses a `thalweg sql-server`, which has no users
+    /// The URL of the SQL server. A console with logins refuses a server that does not require them
     /// [default: the server that the brokers report]
     #[arg(long, value_name = "URL")]
     sql_server: Option<String>,

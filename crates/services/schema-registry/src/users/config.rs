@@ -2,7 +2,7 @@
 
 use super::ports::FailedLoginCallback;
 use crate::cluster::ClusterConnectionConfig;
-use auth::{Credentials, unverified_user};
+use auth::{Credentials, Secret, unverified_user};
 use authorizer::{Operation, Resource};
 use network::UserLoginConfig;
 use std::net::IpAddr;
@@ -19,6 +19,8 @@ pub struct AuthConfig {
     pub anonymous_policy: AnonymousPolicy,
     /// How credentials are verified. If `None`, they are ignored.
     pub login_config: Option<LoginConfig>,
+    /// If set, this is the only login, and the service verifies it by itself.
+    pub service_account: Option<ServiceAccount>,
     /// If this service was started by a Kafka node, the settings for connecting to the cluster with that node's
     /// identity. If they are set, host-based ACLs are checked against the user's real IP address. Otherwise, the
     /// brokers see the service's IP address.
@@ -36,11 +38,36 @@ impl AuthConfig {
         AuthConfig {
             anonymous_policy,
             login_config: None,
+            service_account: None,
             node: None,
             audit_callback: None,
             failed_login_callback: None,
         }
     }
+
+    /// Creates a configuration that admits only `account`, or every client if there is none. Either has the service's
+    /// own permissions.
+    #[must_use]
+    pub fn with_service_permissions(account: Option<ServiceAccount>) -> AuthConfig {
+        let anonymous_policy = match account {
+            Some(_) => AnonymousPolicy::Rejected,
+            None => AnonymousPolicy::ServicePermissions,
+        };
+
+        AuthConfig {
+            service_account: account,
+            ..AuthConfig::without_login(anonymous_policy)
+        }
+    }
+}
+
+/// A login that grants the service's own permissions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceAccount {
+    /// The user name.
+    pub user: String,
+    /// The password.
+    pub password: Secret,
 }
 
 /// How requests without credentials are treated.

@@ -27,9 +27,9 @@ pub(super) enum Standalone {
     Impossible,
     /// This command serves it, and every rule applies.
     WithUsers(&'static str),
-    /// This command serves it, but cannot authenticate users, because the Kafka protocol cannot authorize a persistent
-    /// query for a user who has disconnected. With credentials, it must start only if the operator accepts that.
-    WithoutUsers(&'static str),
+    /// This command serves it, but admits only its own Kafka user, because the Kafka protocol cannot authorize a
+    /// persistent query for a user who has disconnected.
+    WithOwnUser(&'static str),
 }
 
 pub(super) struct Row {
@@ -129,7 +129,7 @@ impl Port {
                 port: self,
                 protocol: Protocol::Http,
                 config: Some("thalweg.sql.listen"),
-                standalone: Standalone::WithoutUsers(
+                standalone: Standalone::WithOwnUser(
                     "sql-server --listen https://{address} --state-dir {name}",
                 ),
                 read: post("/statement", r#"{"sql": "SELECT * FROM {topic}_s"}"#),
@@ -147,7 +147,7 @@ impl Port {
                 port: self,
                 protocol: Protocol::Postgres,
                 config: Some("thalweg.sql.postgres.listen"),
-                standalone: Standalone::WithoutUsers(
+                standalone: Standalone::WithOwnUser(
                     "sql-server --listen https://127.0.0.1:0 --postgres {address} --state-dir {name}",
                 ),
                 read: text("SELECT * FROM {topic}_s"),

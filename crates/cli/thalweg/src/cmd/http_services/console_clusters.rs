@@ -61,6 +61,7 @@ impl ClusterOption {
             )));
         };
         let access = http.cluster_access(bootstrap, &config);
+        http.check_credentials_are_guarded(&access)?;
 
         let mut cluster = console_cluster(&access, &standalone_settings(&config, options)?)?;
         cluster.settings.cluster_name = Some(self.name.clone());
