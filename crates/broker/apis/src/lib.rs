@@ -21,6 +21,7 @@ use request::client_telemetry::ClientTelemetryStore;
 use request::fetch_sessions::FetchSessions;
 use request::follower_fetches::DelayedFollowerFetches;
 use request::recently_fenced::RecentlyFencedBrokers;
+use request::refused_batches::RefusedBatches;
 use request::sample_history::SampleHistory;
 use request::schemas::RecordSchemas;
 use request::throttle::ClientQuotaManager;
@@ -60,6 +61,8 @@ pub struct Broker {
     pub large_metadata_lock: tokio::sync::Mutex<()>,
     /// The recently fenced brokers.
     pub recently_fenced_brokers: Arc<RecentlyFencedBrokers>,
+    /// The produced batches that were recently refused and will be retried.
+    pub refused_batches: RefusedBatches,
     /// The registered schemas, for topics that validate records.
     pub schemas: OnceLock<Arc<dyn RecordSchemas>>,
     /// The URL of the node's SQL server, if it runs one.

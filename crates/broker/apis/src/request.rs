@@ -18,6 +18,7 @@ pub(crate) mod last_fetch;
 pub(crate) mod leadership_check;
 pub mod open_logins;
 pub mod recently_fenced;
+pub mod refused_batches;
 pub mod reply_to;
 pub mod sample_history;
 pub(crate) mod sasl_state;

@@ -487,6 +487,12 @@ impl ProducerStates {
         self.producers.iter().map(|(id, entry)| (*id, entry))
     }
 
+    /// Returns whether the producer `id` is tracked, so that its sequence numbers are checked.
+    #[must_use]
+    pub fn contains(&self, id: ProducerId) -> bool {
+        self.producers.contains_key(&id)
+    }
+
     /// Returns whether no producers are tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -11,7 +11,7 @@ use record::{
     ValidBatch,
 };
 use std::sync::Arc;
-use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 
 /// The value of `acks` with which a write waits for all in-sync replicas.
 pub(super) const ACKS_ALL: i16 = -1;
@@ -108,6 +108,20 @@ impl Partition {
     pub fn requires_key_and_value_schemas(&self) -> (bool, bool) {
         let config = self.config.load();
         (config.key_schema_validation, config.value_schema_validation)
+    }
+
+    /// Returns whether the log has state for the producer `id`. If not, it accepts any sequence number (KIP-360).
+    ///
+    /// # Errors
+    /// Fails like an append with acks=all if the partition takes no writes now. A follower's log may be behind.
+    pub fn knows_producer(&self, id: ProducerId) -> Result<bool, ApiError> {
+        let state = self.lock();
+        state.check_can_serve(LeaderEpoch::NONE)?;
+        self.check_writable(&state)?;
+        self.check_not_restoring()?;
+        state.replica.check_min_isr()?;
+
+        Ok(state.log.producers().contains(id))
     }
 
     /// Checks whether a transaction is about to write to this partition for the first time. If so, returns a guard, and

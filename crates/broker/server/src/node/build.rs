@@ -17,6 +17,7 @@ use apis::api::service::ConnectionMetrics;
 use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
 use apis::request::client_telemetry::ClientTelemetryStore;
+use apis::request::refused_batches::RefusedBatches;
 use apis::request::sample_history::SampleHistory;
 use config::{Listener, NodeConfig, keys};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
@@ -342,6 +343,7 @@ impl Subsystems {
             broker_watches: self.policies.broker_watches,
             large_metadata_lock: tokio::sync::Mutex::new(()),
             recently_fenced_brokers: self.policies.recently_fenced,
+            refused_batches: RefusedBatches::default(),
             schemas: OnceLock::new(),
             sql_server_url: OnceLock::new(),
             sample_history: SampleHistory::default(),

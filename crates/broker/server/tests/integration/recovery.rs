@@ -17,6 +17,7 @@ mod log_dirs;
 mod metadata_log;
 mod pipelining;
 mod quorum_follower;
+mod refused_batches;
 mod strays;
 
 use config::{NodeConfig, Properties};
@@ -25,7 +26,9 @@ use partition_log::{
     Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, OpenMode, WRITE_AHEAD_FILE,
 };
 use protocol::frame::{decode_response_header, encode_request};
-use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -352,9 +355,20 @@ impl SteppedNodeFixture {
     }
 
     fn create_topic(&mut self, topic: &str, partitions: i32) {
-        let code = self.send(7, &create_topic_request(topic, partitions), |response| {
-            response.topics[0].error_code
-        });
+        self.create_topic_with(topic, partitions, &[]);
+    }
+
+    fn create_topic_with(&mut self, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
+        let mut request = create_topic_request(topic, partitions);
+        for &(name, value) in configs {
+            request.topics[0].configs.push(CreatableTopicConfig {
+                name: name.to_owned().into(),
+                value: Some(value.to_owned().into()),
+                ..Default::default()
+            });
+        }
+
+        let code = self.send(7, &request, |response| response.topics[0].error_code);
         assert_eq!(code, 0);
         self.run_group_commits();
     }
@@ -403,11 +417,21 @@ impl SteppedNodeFixture {
             value: Some(&[7; 100]),
             ..NewRecord::default()
         });
-        let batch = builder.build();
+        self.produce_batch(topic, partitions, acks, &builder.build())
+    }
+
+    /// Produces `batch` to each of `partitions` in one request, and returns each error code.
+    fn produce_batch(
+        &mut self,
+        topic: &str,
+        partitions: std::ops::Range<i32>,
+        acks: i16,
+        batch: &[u8],
+    ) -> Vec<i16> {
         let partition_data = partitions
             .map(|index| PartitionProduceData {
                 index,
-                records: Records::Bytes(batch.clone().into()),
+                records: Records::Bytes(batch.to_vec().into()),
                 ..Default::default()
             })
             .collect();

@@ -137,9 +137,9 @@ impl HistoryRecorder {
             runs,
         });
         let report = history_checker::check_cluster(&self.events);
-        // Ignore a producer's missing first records. As in Kafka, a producer that the broker does not know may start at
-        // any sequence number, so its second batch can be accepted after its first was rejected. The producer then
-        // abandons the first batch.
+        // Ignore a producer's missing first records. A producer that a broker does not know may start at any sequence
+        // number, so a new leader can accept its second batch although the first went to another node. The producer
+        // then abandons the first batch.
         match report
             .anomalies
             .iter()

@@ -12,6 +12,7 @@
 //! The response is sent when the batch is written (acks=1), or when the high watermark has passed it (acks=all).
 
 mod commit_wait;
+mod retry_order;
 mod schemas;
 mod target;
 mod transactions;
@@ -63,12 +64,12 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
         || iter_partition_data(request).any(has_transactional_flag);
     if !needs_prior_checks {
         let mut targets = resolve_targets(manager, caller, request);
-        return append_all(manager, caller, request, &mut targets);
+        return append_all(broker, caller, request, &mut targets);
     }
 
     if let Err(error) = transactions::authorize(caller, request) {
         let mut denials = iter_partition_data(request).map(|_| Err(error.clone().into()));
-        return append_all(manager, caller, request, &mut denials);
+        return append_all(broker, caller, request, &mut denials);
     }
 
     let mut targets: Vec<ProduceTargetResult> = resolve_targets(manager, caller, request).collect();
@@ -83,7 +84,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
         return append_after_remote_checks(broker, caller, request, targets);
     }
 
-    append_all(manager, caller, request, &mut targets.into_iter())
+    append_all(broker, caller, request, &mut targets.into_iter())
 }
 
 /// Verifies new transactions with their coordinators, rechecks rejected schemas, and then appends the batches. The
@@ -110,12 +111,7 @@ fn append_after_remote_checks(
         schemas::refresh_schemas_and_recheck(&broker, &caller, &request, &mut targets).await;
 
         caller.trace(|trace| trace.enter(RequestPhase::Append));
-        append_all(
-            &broker.replica_manager,
-            &caller,
-            &request,
-            &mut targets.into_iter(),
-        )
+        append_all(&broker, &caller, &request, &mut targets.into_iter())
     }))
 }
 
@@ -150,11 +146,12 @@ fn resolve_targets<'r>(
 
 /// Appends each batch of the request to its partition, and returns the reply for the client.
 fn append_all(
-    manager: &Arc<ReplicaManager>,
+    broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
     targets: &mut dyn Iterator<Item = ProduceTargetResult>,
 ) -> Reply {
+    let manager = &broker.replica_manager;
     let context = &manager.context;
     let mut results = AppendResults::default();
 
@@ -171,7 +168,7 @@ fn append_all(
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
             let appended = target.and_then(|target| {
                 append(
-                    context,
+                    broker,
                     caller,
                     request,
                     data,
@@ -183,7 +180,10 @@ fn append_all(
 
             match appended {
                 Ok(batch) => results.add_success(data.index, batch, request.acks),
-                Err(error) => results.add_error(data.index, error, caller.version()),
+                Err(error) => {
+                    retry_order::on_refused(broker, topic, data, error.error.code);
+                    results.add_error(data.index, error, caller.version());
+                }
             }
         }
     }
@@ -464,7 +464,7 @@ struct AppendedBatch {
 
 /// Validates one batch and appends it. Subtracts the bytes that validation decompresses from `decompressed_left`.
 fn append(
-    context: &NodeContext,
+    broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
     data: &PartitionProduceData<'_>,
@@ -479,6 +479,7 @@ fn append(
         return Err((*rejection).into());
     }
 
+    let context = &broker.context;
     let partition = target.partition;
     let bytes = batch_bytes(data)?;
     let policy = BatchValidationConfig {
@@ -492,6 +493,14 @@ fn append(
     *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_byte_count());
     let batch = validated.map_err(|rejection| validation_error(rejection, bytes, &partition))?;
 
+    let may_follow_refusal =
+        !broker.refused_batches.is_empty() && retry_order::has_sequence(batch.header());
+    if may_follow_refusal {
+        retry_order::check(broker, &partition, batch.header())
+            .inspect_err(|error| log_rejected_batch(caller, &partition, error))
+            .map_err(|error| append_error(error, &partition))?;
+    }
+
     // A buffered batch is written together with those of the next pipelined requests.
     let should_buffer = request.acks == 1
         && has_single_batch(request)
@@ -504,6 +513,10 @@ fn append(
 
     match appended {
         Ok(append_outcome) => {
+            if may_follow_refusal {
+                retry_order::on_appended(broker, &partition, batch.header());
+            }
+
             count_produced(context, &partition, bytes.len(), batch.record_count());
             Ok(AppendedBatch {
                 partition,

@@ -11,6 +11,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
+use types::{ErrorCode, ProducerEpoch, ProducerId};
 
 const LONG_FETCH_WAIT: [(&str, &str); 2] = [
     ("replica.fetch.wait.max.ms", "3600000"),
@@ -306,6 +307,63 @@ async fn follower_rejects_produce_with_a_leader_hint_only_from_v10() {
             "version {version}"
         );
     }
+}
+
+/// Sends one record of an idempotent producer to partition 0 of `t` on `node`, and returns the result.
+pub(super) async fn produce_sequence(
+    client: &Client,
+    node: i32,
+    sequence: i32,
+) -> Option<ErrorCode> {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        producer_id: ProducerId(900_000),
+        producer_epoch: ProducerEpoch(0),
+        base_sequence: sequence,
+        ..BatchOptions::default()
+    });
+    builder.append(&NewRecord::default());
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: 60_000,
+        topic_data: vec![TopicProduceData {
+            name: "t".into(),
+            partition_data: vec![PartitionProduceData {
+                records: Records::Bytes(builder.build().into()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+
+    let channel = client
+        .channel(PoolId::SHARED, node)
+        .await
+        .expect("the connection should open");
+    let frame = channel
+        .send(&request, 11)
+        .await
+        .expect("the request should get a response");
+    let response = frame.decode().expect("the Produce response should decode");
+    ErrorCode::from_code(response.responses[0].partition_responses[0].error_code)
+}
+
+#[tokio::test]
+async fn batch_that_a_follower_has_refused_does_not_hold_back_the_next_once_it_leads() {
+    let (mut cluster, client, producer) = setup("refused-batch").await;
+    create_topic(&client, "t", [1, 2, 3]).await;
+    produce(&producer, "t", 0..1).await;
+
+    for sequence in [0, 1] {
+        let code = produce_sequence(&client, 2, sequence).await;
+        assert_eq!(code, Some(ErrorCode::NotLeaderOrFollower));
+    }
+    assert_eq!(produce_sequence(&client, 1, 0).await, Some(ErrorCode::None));
+
+    cluster.stop(1).await;
+    produce(&producer, "t", 1..2).await;
+
+    assert_eq!(produce_sequence(&client, 2, 1).await, Some(ErrorCode::None));
 }
 
 /// Regression test, found by the simulator. The follower of an idle partition did not tell its leader what its own

@@ -3,6 +3,7 @@
 use super::removal::{preview_failback, set_aside_offsets};
 use super::{FIRST_SEGMENT, Site, mirrored_pair};
 use crate::cluster::damage::{NO_TAIL_CACHE, stray_dirs};
+use crate::cluster::followers::produce_sequence;
 use crate::cluster::metadata_loss::recover_metadata;
 use crate::cluster::nodes::{Cluster, SINGLE_NODE_CONFIGS, wait_until};
 use crate::cluster::tiered_storage::{
@@ -16,8 +17,26 @@ use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
 use std::path::Path;
 use test_util::TempDir;
+use types::ErrorCode;
 
 const THROTTLE: &str = "mirror.replication.throttled.rate";
+
+#[tokio::test]
+async fn producer_continues_its_sequence_after_a_promotion() {
+    let (source, destination) = mirrored_pair("mirror-sequence", 1).await;
+    let at_source = produce_sequence(&source.client, 1, 0).await;
+    assert_eq!(at_source, Some(ErrorCode::None));
+
+    // The producer gives this batch up, so the destination must not wait for it.
+    let too_early = produce_sequence(&destination.client, 1, 1).await;
+    assert_eq!(too_early, Some(ErrorCode::PolicyViolation));
+
+    destination.cut_over(CutoverKind::Promotion).await;
+    destination.produce("t", 10..11).await;
+
+    let continued = produce_sequence(&destination.client, 1, 2).await;
+    assert_eq!(continued, Some(ErrorCode::None));
+}
 
 #[tokio::test]
 async fn promotion_waits_for_open_transactions_and_then_uses_other_producer_ids() {
