@@ -5,7 +5,7 @@ use crate::checkpoint_delta::apply_delta;
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
 use crate::partition_dir::PartitionDirPath;
-use crate::write_ahead::{WalReplayStats, replay, skip_replay};
+use crate::write_ahead::{WAL_MARKER_DIR, WalReplayStats, remove_marker, replay, skip_replay};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use types::{TopicPartition, Uuid};
@@ -325,7 +325,7 @@ impl LogDirState {
     fn add_subdir(&mut self, name: String) {
         match parse_partition_dir(&name) {
             Some(partition) => self.partitions.push((name, partition)),
-            None if SYSTEM_DIRS.contains(&name.as_str()) => {}
+            None if SYSTEM_DIRS.contains(&name.as_str()) || name == WAL_MARKER_DIR => {}
             None => self.unknown.push(name),
         }
     }
@@ -455,14 +455,19 @@ impl LogDir {
     /// A clean shutdown removes the file. If it exists nevertheless, another program has since used the directory and
     /// closed its logs. The file is then not replayed, but kept as [`crate::STALE_WAL_FILE`] and reported as skipped.
     ///
+    /// On success, [`WAL_MARKER_DIR`] is removed, even if there was no file.
+    ///
     /// # Errors
     ///
     /// Fails on a disk error or if the write-ahead file is corrupt.
     pub fn recover_wal(&self, state: &LogDirState) -> Result<WalReplayStats, LogError> {
-        match state.clean_shutdown {
-            None => replay(self.disk.as_ref(), &self.path),
-            Some(_) => Ok(skip_replay(self.disk.as_ref(), &self.path)?),
-        }
+        let stats = match state.clean_shutdown {
+            None => replay(self.disk.as_ref(), &self.path)?,
+            Some(_) => skip_replay(self.disk.as_ref(), &self.path)?,
+        };
+
+        remove_marker(self.disk.as_ref(), &self.path)?;
+        Ok(stats)
     }
 
     /// Returns the directory's path.

@@ -85,6 +85,6 @@ pub use removal::{RemovalReason, log_remote_removal};
 pub use segment::WriteMode;
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
 pub use write_ahead::{
-    STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats,
-    WriteAheadLog, replay,
+    STALE_WAL_FILE, WAL_MARKER_DIR, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit,
+    WalReplayStats, WriteAheadLog, replay,
 };

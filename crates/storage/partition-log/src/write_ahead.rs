@@ -22,6 +22,8 @@
 //! - Before a generation is retired, the tails of its segments are written and the segments are synced.
 //! - A block is written only after all earlier blocks are durable, so only the last block of a region can be torn.
 //! - A sector that holds durable data is not rewritten until its generation is retired.
+//! - A retired block is soon overwritten, by a new block or with zeros (see `erasure`).
+//! - The file exists only together with a marker that Apache Kafka refuses (see `marker`).
 //!
 //! This module also records the log directory's first sync failure, for all threads that sync in it. A later sync can
 //! succeed despite the lost pages, especially on another descriptor of the same file, so a successful sync counts only
@@ -32,6 +34,7 @@ mod block;
 mod bulk_commits;
 mod commits;
 mod live_blocks;
+mod marker;
 mod reader;
 mod replay;
 mod restore;
@@ -54,6 +57,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::{MonotonicTime, Offset, SeededRng};
 
+pub use marker::WAL_MARKER_DIR;
+pub(crate) use marker::remove_marker;
 pub(crate) use replay::skip_replay;
 pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
 
@@ -592,6 +597,8 @@ impl WriteAheadLog {
 
     /// Creates the file with its control record, which recovery needs to find the blocks.
     fn create_file(&self, record: &mut WalControlRecord) -> Result<WalFile, DiskError> {
+        marker::create_marker(self.disk.as_ref(), &self.root)?;
+
         let path = self.path();
         let open = |mode| {
             self.disk
@@ -712,8 +719,8 @@ impl WriteAheadLog {
         inner.active.block_count == 0 && inner.retiring_region.is_none()
     }
 
-    /// Removes the file during a clean shutdown. First syncs the segments that it covers, because the shutdown does not
-    /// flush a log that is suspended.
+    /// Removes the file and its marker during a clean shutdown. First syncs the segments that it covers, because the
+    /// shutdown does not flush a log that is suspended.
     ///
     /// # Errors
     ///
@@ -724,6 +731,7 @@ impl WriteAheadLog {
         self.run_unless_failed(|this, inner| {
             inner.file = None;
             remove_wal_file(this.disk.as_ref(), &this.root)?;
+            remove_marker(this.disk.as_ref(), &this.root)?;
 
             let first_live_generation = inner.active.generation + 1;
             inner.allocated_ends = [0; 2];

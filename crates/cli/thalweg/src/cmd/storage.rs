@@ -76,7 +76,7 @@ pub(crate) enum StorageCommand {
     /// Write the records that only thalweg.wal has to their segments, after a node was killed or lost power
     ///
     /// A node does this itself when it starts. Run this command before Apache Kafka or another program reads the log
-    /// directories of a node that did not shut down cleanly.
+    /// directories of a node that did not shut down cleanly. Kafka refuses to start until you do.
     #[command(after_help = examples!("thalweg storage replay-wal thalweg-data"))]
     ReplayWal {
         /// The node's log directories. The node must be stopped

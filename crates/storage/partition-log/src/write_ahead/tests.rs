@@ -1,6 +1,7 @@
 mod background;
 mod corruption;
 mod foreign_writes;
+mod marker;
 mod model;
 mod retirement;
 mod tail;

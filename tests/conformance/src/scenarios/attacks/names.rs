@@ -253,6 +253,7 @@ pub(in super::super) fn path_traversal_in_topic_names(
             name.starts_with("__consumer_offsets-")
                 || name.ends_with(".tmp")
                 || name == "thalweg.wal"
+                || name == "run-thalweg-storage-replay-wal-before-kafka"
         };
         let strange = new.iter().any(|name| !is_own(name));
         ensure(!strange, || {

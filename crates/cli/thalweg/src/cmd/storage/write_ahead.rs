@@ -1,7 +1,7 @@
 //! `thalweg storage replay-wal`, and what the other offline commands do about a write-ahead log.
 //!
 //! After an unclean shutdown, the segments can lack acknowledged records that only `thalweg.wal` has. A node replays
-//! that file when it starts. Apache Kafka ignores it.
+//! that file when it starts. Apache Kafka cannot, and refuses the directory until the replay has removed its marker.
 
 use crate::cmd::storage::node_files::path_error;
 use cli_common::options::OutputFormat;
