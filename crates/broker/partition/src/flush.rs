@@ -95,6 +95,7 @@ fn try_flush(
     // Free the write-ahead file before any slow work, because commits need many more syncs while it is full.
     if tasks.reclaim_wal {
         handle.wal.advance_retirement(clock.monotonic())?;
+        handle.wal.advance_erasure()?;
     }
     if tasks.write_tails {
         handle.wal.tail_cache().write_all()?;

@@ -10,6 +10,7 @@
 
 mod aborted;
 mod compaction;
+mod compaction_lag;
 mod corruption;
 mod files;
 mod flush;
@@ -134,6 +135,8 @@ pub struct Log {
     remaining_deferrals: u8,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
     first_dirty_offset: Offset,
+    /// The time at which the `compaction_lag` module last rolled a segment, or [`Timestamp::NONE`].
+    last_overdue_roll: Timestamp,
     /// See the `tombstone_removal` module.
     tombstone_removal_offset: Offset,
     producers: ProducerStates,

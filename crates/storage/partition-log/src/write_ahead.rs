@@ -33,12 +33,14 @@
 mod block;
 mod bulk_commits;
 mod commits;
+mod erasure;
 mod live_blocks;
 mod marker;
 mod reader;
 mod replay;
 mod restore;
 mod retirement;
+mod used_space;
 
 use crate::bulk_sync::{BulkSync, ParallelRunner};
 use crate::changes::LogDirChanges;
@@ -56,6 +58,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::{MonotonicTime, Offset, SeededRng};
+use used_space::UsedSpace;
 
 pub use marker::WAL_MARKER_DIR;
 pub(crate) use marker::remove_marker;
@@ -113,6 +116,8 @@ pub struct WriteAheadLog {
     retirement: Mutex<Option<Retirement>>,
     /// Whether `retirement` is set, for threads that must not wait for a step.
     is_retiring: AtomicBool,
+    /// Whether freed blocks may be due to be erased. Changes only while `inner` is locked.
+    is_erasing: AtomicBool,
     /// A commit counts as in progress from the start of its syncs until any resulting error has been recorded.
     commits: CommitTracker,
     changes: LogDirChanges,
@@ -151,6 +156,10 @@ struct WalState {
     /// For each region, the file position up to which it has been written, including padding. The rest of a region is a
     /// hole that takes no disk space yet.
     allocated_ends: [u64; 2],
+    /// For each region, the part that holds blocks, whether live or free.
+    used_space: [UsedSpace; 2],
+    /// The number of retirement intervals that have ended in the current erasure interval.
+    intervals_since_erasure: usize,
     control: WalControlRecord,
     active: WalFileRegion,
     /// The region of the file that is being freed, by syncing the segments that have data in it.
@@ -269,6 +278,8 @@ impl WriteAheadLog {
         let inner = WalState {
             file: None,
             allocated_ends: [0; 2],
+            used_space: Default::default(),
+            intervals_since_erasure: 0,
             control: WalControlRecord {
                 sequence: 0,
                 first_live_generation,
@@ -289,6 +300,7 @@ impl WriteAheadLog {
             inner: Mutex::new(inner),
             retirement: Mutex::new(None),
             is_retiring: AtomicBool::new(false),
+            is_erasing: AtomicBool::new(false),
             commits: CommitTracker::default(),
             changes: LogDirChanges::default(),
             tail_cache: Arc::new(TailCache::new(DEFAULT_TAIL_CACHE_BYTES, &failure)),
@@ -583,6 +595,7 @@ impl WriteAheadLog {
 
         inner.active.end += aligned_block_bytes(buffer.len());
         inner.active.block_count += 1;
+        inner.used_space[inner.active.index as usize].on_block_written(inner.active.end);
         Ok(())
     }
 
@@ -735,6 +748,7 @@ impl WriteAheadLog {
 
             let first_live_generation = inner.active.generation + 1;
             inner.allocated_ends = [0; 2];
+            inner.used_space = Default::default();
             inner.control = WalControlRecord {
                 sequence: 0,
                 first_live_generation,

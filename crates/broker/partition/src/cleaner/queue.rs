@@ -101,13 +101,17 @@ fn claim_from<'a>(
 }
 
 /// Returns the dirty logs in ascending order of their dirty ratio. Logs that exceed their maximum compaction lag come
-/// last.
+/// last. First closes the active segments that exceed it.
 fn rank_dirty_logs(manager: &ReplicaManager, dir: usize) -> Vec<Weak<Partition>> {
     let topics = manager.partitions.cleaner_queues.topics.lock().clone();
 
     let mut ranked = Vec::new();
     for topic in topics {
         for partition in partitions_of(manager, topic) {
+            if partition.log_dir_index() == dir {
+                partition.roll_if_compaction_overdue(manager.context.clock.wall_time());
+            }
+
             if let Some(stats) = dirty_stats(manager, dir, &partition) {
                 let rank = (stats.is_overdue, stats.dirty_ratio_ppm());
                 ranked.push((rank, Arc::downgrade(&partition)));

@@ -78,6 +78,29 @@ impl Partition {
             && self.lock().has_unsynced_closed_segment()
     }
 
+    /// Closes the active segment if `max.compaction.lag.ms` requires its compaction, unless the disk is full.
+    pub(crate) fn roll_if_compaction_overdue(&self, wall: Timestamp) {
+        let has_max_lag = self.config.load().max_compaction_lag_ms < i64::MAX;
+        if !has_max_lag || self.is_uncleanable() || self.dir_context.load().disk_space.is_full() {
+            return;
+        }
+
+        let mut state = self.lock();
+        let Some(now) = state.compaction_time(self.now(), wall) else {
+            return;
+        };
+        if !state.is_open() {
+            return;
+        }
+
+        let rolled = state.log.roll_if_compaction_overdue(now);
+        drop(state);
+
+        if let Err(error) = rolled {
+            self.report_disk_failure(&error);
+        }
+    }
+
     /// Returns statistics on the uncompacted part of the log, or `None` if the log is not worth compacting yet.
     pub(crate) fn cleanable_stats(&self, wall: Timestamp) -> Option<CleanableStats> {
         if !self.config.load().is_compacted || self.is_uncleanable() {

@@ -254,7 +254,8 @@ impl HousekeepingState {
 
         for handle in self.broker.replica_manager.log_dirs.iter() {
             let is_region_old = has_interval_ended && handle.wal.on_retirement_interval();
-            let needs_step = handle.wal.is_retiring() && !handle.is_offline();
+            let has_work = handle.wal.is_retiring() || handle.wal.is_erasing();
+            let needs_step = has_work && !handle.is_offline();
             if is_region_old || needs_step {
                 handle.flusher.request_wal_reclaim();
             }

@@ -7,6 +7,7 @@ mod coordinators;
 mod deferred_dirs;
 mod delayed_requests;
 mod deletions;
+mod erased_records;
 mod failed_dirs;
 mod failed_syncs;
 mod formerly_compacted;

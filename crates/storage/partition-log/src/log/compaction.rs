@@ -102,19 +102,26 @@ impl Log {
     }
 
     /// Returns whether the first batch of a segment is older than `max.compaction.lag.ms`.
-    fn exceeds_max_compaction_lag(
+    pub(super) fn exceeds_max_compaction_lag(
         &mut self,
         segment_index: usize,
         now: Timestamp,
     ) -> Result<bool, ReadError> {
-        match self.segments[segment_index]
-            .first_timestamp(self.disk.as_ref(), &self.partition_dir)?
-        {
-            Some(first) if first.0 >= 0 => {
-                Ok(now.millis_since(first) > self.config.max_compaction_lag_ms)
-            }
-            _ => Ok(false),
+        let max_lag_ms = self.config.max_compaction_lag_ms;
+        if max_lag_ms == i64::MAX {
+            return Ok(false);
         }
+
+        let disk = self.disk.as_ref();
+        let segment = &mut self.segments[segment_index];
+        let written_at = match segment.first_timestamp(disk, &self.partition_dir)? {
+            Some(first) if first.0 >= 0 => first,
+            // The batch has no timestamp, but is at least as old as the segment's last write.
+            Some(_) => segment.largest_timestamp(disk, &self.partition_dir)?,
+            None => return Ok(false),
+        };
+
+        Ok(now.millis_since(written_at) > max_lag_ms)
     }
 
     /// Returns the sizes of the compacted and not yet compacted data below offset `bound`. Returns `None` if compaction

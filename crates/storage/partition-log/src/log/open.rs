@@ -18,7 +18,7 @@ use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, fits_relative_offset};
 use std::sync::{Arc, Weak};
-use types::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 impl Log {
     /// Creates the empty log of a new partition, starting at `options.log_start`. The directory must be missing, or
@@ -75,6 +75,7 @@ impl Log {
             dir_is_new: false,
             epochs_dirty: false,
             epoch_pending: false,
+            last_overdue_roll: Timestamp::NONE,
             has_unflushed_writes: false,
             needs_write_on_close: false,
             unsynced_files: Vec::new(),

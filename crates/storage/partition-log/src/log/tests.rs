@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
+mod compaction_lag;
 mod corruption;
 mod disk_calls;
 mod faults;

@@ -148,7 +148,7 @@ fn scan_region(
     }
 
     while let Some(header) = read_header(reader, &scan.rest)? {
-        // Regions are reused without being erased, so blocks of an older generation can follow.
+        // A region may be reused before it is erased, so blocks of an older generation can follow.
         let is_next = header.generation == generation && header.number == scan.blocks.len() as u64;
         if !is_next {
             break;

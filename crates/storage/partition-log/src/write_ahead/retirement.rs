@@ -77,6 +77,8 @@ impl WriteAheadLog {
     #[must_use]
     pub fn on_retirement_interval(&self) -> bool {
         let mut inner = self.lock();
+        self.count_erasure_interval(&mut inner);
+
         if inner.active.block_count == 0 {
             return false;
         }
@@ -244,7 +246,7 @@ impl WriteAheadLog {
     }
 
     /// Locks the retirement in progress. Mutex poisoning is ignored, because progress is recorded only after its I/O.
-    fn lock_retirement(&self) -> MutexGuard<'_, Option<Retirement>> {
+    pub(super) fn lock_retirement(&self) -> MutexGuard<'_, Option<Retirement>> {
         self.retirement
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

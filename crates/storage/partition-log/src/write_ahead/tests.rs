@@ -1,5 +1,6 @@
 mod background;
 mod corruption;
+mod erasure;
 mod foreign_writes;
 mod marker;
 mod model;

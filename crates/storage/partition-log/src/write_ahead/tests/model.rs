@@ -236,6 +236,7 @@ impl ModelRun {
         if self.wal.on_retirement_interval() || self.wal.is_retiring() {
             self.wal.advance_retirement(self.now).unwrap();
         }
+        self.wal.advance_erasure().unwrap();
     }
 
     fn write_and_expire_tails(&self) {
