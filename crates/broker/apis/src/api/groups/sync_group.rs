@@ -38,6 +38,12 @@ pub(crate) fn handle(
         |outcome| match outcome {
             Ok(group_coordinator::Reply::Sync(response)) => response,
             Ok(_) => SyncGroupResponse::from_error(&unexpected_reply_error()),
+            // Java's consumer throws this error from `poll` if it gets it for a SyncGroup request. It does retry the
+            // JoinGroup request that REBALANCE_IN_PROGRESS makes it send.
+            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => SyncGroupResponse {
+                error_code: ErrorCode::RebalanceInProgress.code(),
+                ..SyncGroupResponse::default()
+            },
             Err(error) => SyncGroupResponse::from_error(&error),
         },
     )

@@ -9,6 +9,7 @@ use protocol::messages::offset_commit_request::{
 };
 use protocol::messages::offset_commit_response::OffsetCommitResponse;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::wire::{Decode, Reader, Request};
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +112,28 @@ async fn coordinator_thread_leaves_loading_to_the_loader_threads() {
         !fixture.node.load_coordinator_shards(),
         "the shard should be loaded only once"
     );
+}
+
+#[tokio::test]
+async fn sync_group_during_loading_gets_an_error_that_java_retries() {
+    let disk = FaultyMemDisk::new(1);
+    format_storage(&disk, &["/d1"]);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk.clone()), &["/d1"]);
+    fixture.create_topic("t", 1);
+    fixture.create_topic("__consumer_offsets", 1);
+    fixture.node.step_coordinators();
+    fixture.commit_offset(5);
+    drop(fixture);
+
+    let mut fixture = SteppedNodeFixture::start_seeded(Arc::new(disk.crash()), &["/d1"], 6);
+    (0..2).for_each(|_| _ = fixture.node.step_coordinator_thread());
+    let request = SyncGroupRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        ..SyncGroupRequest::default()
+    };
+    let code = fixture.send(3, &request, |response| response.error_code);
+    assert_eq!(code, ErrorCode::RebalanceInProgress.code());
 }
 
 #[tokio::test(start_paused = true)]
