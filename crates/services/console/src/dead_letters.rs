@@ -79,7 +79,7 @@ pub(crate) struct DeadLetterOrigin {
 
 impl DeadLetterOrigin {
     /// Returns whether the original record must be read in order to send it back to its source topic. This is the case
-    /// for share groups, whose dead-letter records lack the original headers, and for records that were not copied.
+    /// for share groups, whose dead-letter records may lack the original content, and for records that were not copied.
     pub(crate) fn needs_original_record(&self) -> bool {
         self.framework == SHARE_GROUP || self.is_record_omitted
     }

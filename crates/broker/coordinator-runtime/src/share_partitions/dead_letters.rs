@@ -1,7 +1,8 @@
 //! Dead-letter queue (KIP-1191). Records that a share group gives up on are written to the group's dead-letter topic,
 //! with headers that identify their source. The writes run on the coordinator thread, so no client waits for them.
-//! A record may be dead-lettered twice if the leader fails before the share coordinator learns of the write. A record
-//! that the dead-letter topic rejects is lost, as in Kafka. Thalweg reports the loss in its log and in a metric.
+//! A record may be dead-lettered twice if the leader fails before the share coordinator learns of the write. A write
+//! is retried for as long as the dead-letter topic is unavailable, and without the copy if that is too large. A record
+//! that the topic rejects for another reason is lost, as in Kafka. Thalweg reports the loss in its log and in a metric.
 //! Each write is authorized as the user who configured the dead-letter topic. If this broker leads the destination
 //! partition, it appends directly, because a standalone node has no credentials with which to connect to itself.
 
@@ -33,16 +34,16 @@ const PRODUCE_VERSION: i16 = 11;
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long (ms) the leader of the dead-letter topic may wait for its followers.
 const REPLICATION_TIMEOUT_MS: i32 = 5_000;
-/// The maximum number of write attempts while the dead-letter topic's leader is changing.
-const MAX_ATTEMPTS: u32 = 10;
-const RETRY_BACKOFF_MS: i64 = 1000;
+/// The delay (ms) before a retry grows by this much with each attempt, up to the maximum.
+const RETRY_BACKOFF_MS: i64 = 500;
+const MAX_RETRY_BACKOFF_MS: i64 = 30_000;
 /// How often (ms) to check whether a dead-letter batch appended to a local partition has been committed.
 const COMMIT_CHECK_MS: i64 = 10;
 /// The maximum number of dead-letter records per request.
 const MAX_RECORDS_PER_REQUEST: i64 = 500;
 /// The maximum size of a source record, or of its batch, that can be copied to the dead-letter topic.
 const MAX_DEAD_LETTER_BYTES: usize = 64 << 20;
-/// The bytes reserved for a record's headers in addition to its key and value.
+/// The bytes reserved for the headers that identify a record's source.
 const HEADER_BYTES: usize = 1024;
 /// The number of bytes per read of the source partition.
 const READ_BYTES: usize = 1 << 20;
@@ -56,6 +57,8 @@ struct PendingDeadLetter {
     share_partition: Arc<HostedSharePartition>,
     range: DeadLetterRange,
     attempts: u32,
+    /// Whether the dead-letter topic has rejected the copy of the only record as too large.
+    is_too_large: bool,
     next_attempt: MonotonicTime,
     /// The local append that is not committed yet.
     pending_append: Option<(Arc<Partition>, AwaitedOffset)>,
@@ -65,14 +68,30 @@ struct PendingDeadLetter {
 #[derive(Default)]
 pub(crate) struct DeadLetterWriteQueue(Mutex<Vec<PendingDeadLetter>>);
 
-/// The key and value of a record.
+/// A header's key and value.
+type OwnedHeader = (String, Option<Vec<u8>>);
+
+/// The key, value and headers of a record.
 #[derive(Default)]
 struct DeadLetterPayload {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
+    headers: Vec<OwnedHeader>,
 }
 
-/// Copies the keys and values of a range of source records, up to a total size.
+impl DeadLetterPayload {
+    /// Returns the record's own headers, followed by `source`. Those of an earlier dead-lettering are replaced.
+    fn headers_with<'a>(&'a self, source: &[Header<'a>]) -> Vec<Header<'a>> {
+        let own = self.headers.iter().map(|(key, value)| Header {
+            key,
+            value: value.as_deref(),
+        });
+        let kept = own.filter(|own| source.iter().all(|added| added.key != own.key));
+        kept.chain(source.iter().copied()).collect()
+    }
+}
+
+/// Copies the keys, values and headers of a range of source records, up to a total size.
 struct PayloadCollector {
     offsets: RangeInclusive<i64>,
     remaining_bytes: usize,
@@ -105,17 +124,25 @@ impl PayloadCollector {
         };
 
         for record in records.flatten() {
-            let key_bytes = record.key.unwrap_or_default().len();
-            let value_bytes = record.value.unwrap_or_default().len();
-            let size = key_bytes + value_bytes + HEADER_BYTES;
-            if !self.offsets.contains(&record.offset.0) || size > self.remaining_bytes {
+            if !self.offsets.contains(&record.offset.0) {
+                continue;
+            }
+
+            // An empty header takes two bytes in the log, but far more in memory.
+            let overhead = record.headers().count() * size_of::<OwnedHeader>();
+            let size = record.size() + overhead + HEADER_BYTES;
+            if size > self.remaining_bytes {
                 continue;
             }
 
             self.remaining_bytes -= size;
+            let headers = record
+                .headers()
+                .map(|(key, value)| (key.into_owned(), value.map(<[u8]>::to_vec)));
             let payload = DeadLetterPayload {
                 key: record.key.map(<[u8]>::to_vec),
                 value: record.value.map(<[u8]>::to_vec),
+                headers: headers.collect(),
             };
             self.payloads.insert(record.offset.0, payload);
         }
@@ -137,6 +164,7 @@ impl DeadLetterWriteQueue {
                 share_partition: Arc::clone(share_partition),
                 range,
                 attempts: 0,
+                is_too_large: false,
                 next_attempt,
                 pending_append: None,
             });
@@ -227,6 +255,16 @@ impl PendingDeadLetter {
     fn write(mut self, coordinators: &Arc<Coordinators>) {
         if let Some((partition, awaited)) = self.pending_append.take() {
             return self.await_commit(coordinators, partition, awaited);
+        }
+
+        // The share partition's next leader writes the records again.
+        let is_closed = || {
+            self.share_partition
+                .with_state(coordinators, |_| ((), false))
+                .is_err()
+        };
+        if self.attempts > 0 && is_closed() {
+            return;
         }
 
         let image = coordinators.context.image();
@@ -381,7 +419,7 @@ impl PendingDeadLetter {
     }
 
     /// Handles the result of a write: finishes, retries, splits a batch that is too large, or drops the records.
-    fn on_outcome(self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
+    fn on_outcome(mut self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
         let can_split = self.range.first_offset < self.range.last_offset;
 
         match code {
@@ -394,6 +432,10 @@ impl PendingDeadLetter {
             | ErrorCode::RequestTimedOut => self.retry(coordinators),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if can_split => {
                 self.retry_in_halves(coordinators);
+            }
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if !self.is_too_large => {
+                self.is_too_large = true;
+                self.schedule(coordinators, 0);
             }
             code => {
                 let name = code.name();
@@ -430,7 +472,7 @@ impl PendingDeadLetter {
         target: &DeadLetterTarget,
     ) -> Vec<u8> {
         let key = &self.share_partition.key;
-        let mut payloads = if target.copies_payload {
+        let mut payloads = if target.copies_payload && !self.is_too_large {
             self.read_payloads(coordinators)
         } else {
             BTreeMap::new()
@@ -469,13 +511,13 @@ impl PendingDeadLetter {
                 timestamp: coordinators.context.clock.wall_time(),
                 key: payload.key.as_deref(),
                 value: payload.value.as_deref(),
-                headers: &headers,
+                headers: &payload.headers_with(&headers),
             });
         }
         batch.build()
     }
 
-    /// Reads the keys and values of the original records that are still in the log.
+    /// Reads the keys, values and headers of the original records that are still in the log.
     fn read_payloads(&self, coordinators: &Coordinators) -> BTreeMap<i64, DeadLetterPayload> {
         let last_offset = self.range.last_offset;
         let mut collector = PayloadCollector {
@@ -526,15 +568,16 @@ impl PendingDeadLetter {
         Some(bytes)
     }
 
+    /// Schedules another attempt. The records stay in flight until one succeeds, so the share partition's limit on such
+    /// records bounds the queue.
     fn retry(mut self, coordinators: &Arc<Coordinators>) {
-        self.attempts += 1;
-        if self.attempts >= MAX_ATTEMPTS {
-            return self.abandon(
-                coordinators,
-                "the dead-letter topic's leader is unreachable",
-            );
+        self.attempts = self.attempts.saturating_add(1);
+        if self.attempts.is_power_of_two() {
+            tracing::warn!(share = %self.share_partition.key, attempts = self.attempts, "the dead-letter topic is unavailable");
         }
-        self.schedule(coordinators, RETRY_BACKOFF_MS);
+
+        let delay_ms = RETRY_BACKOFF_MS * i64::from(self.attempts);
+        self.schedule(coordinators, delay_ms.min(MAX_RETRY_BACKOFF_MS));
     }
 
     fn schedule(mut self, coordinators: &Coordinators, delay_ms: i64) {

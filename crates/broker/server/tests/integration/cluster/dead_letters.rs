@@ -6,8 +6,11 @@ use super::share_groups::{new_share_consumer, set_offset_reset_earliest};
 use crate::cluster::{WAIT_TIMEOUT, consume_values, create, produce, set_config};
 use authorizer::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use client::{
-    AcknowledgeType, Admin, Client, ConfigResource, Isolation, Producer, ProducerOptions,
+    AcknowledgeType, Admin, Client, ConfigResource, Consumer, ConsumerOptions, Isolation, Producer,
+    ProducerOptions, ProducerRecord, Start,
 };
+use record::Header;
+use std::ops::ControlFlow;
 use test_util::TempDir;
 use types::ErrorCode;
 
@@ -65,6 +68,11 @@ async fn produce_and_reject(client: &Client, value: u32) {
         .await
         .expect("the producer should be created");
     produce(&producer, "t", value..value + 1).await;
+    reject_next(client).await;
+}
+
+/// Rejects the next records as a member of the group.
+async fn reject_next(client: &Client) {
     let mut member = new_share_consumer(client, "workers");
     let records = loop {
         let polled = tokio::time::timeout(WAIT_TIMEOUT, member.poll())
@@ -117,6 +125,117 @@ async fn single_node_with_tls_writes_dead_letter_records() {
         .expect("the config should be set");
     produce_and_reject(&admin, 7).await;
     assert_eq!(consume_values(&admin, "dlq.t", 1).await, [7]);
+}
+
+/// Starts a node whose group copies its dead letters to `dlq.t`.
+async fn start_copying_node(name: &str) -> (Cluster, Client) {
+    let (cluster, client) = start_secured_node(name, &[]).await;
+    let group = ConfigResource::Group("workers".to_owned());
+    set_config(&client, &group, TOPIC_NAME, Some("dlq.t"))
+        .await
+        .expect("the config should be set");
+    set_config(&client, &group, COPY_RECORD_CONFIG, Some("true"))
+        .await
+        .expect("the config should be set");
+    (cluster, client)
+}
+
+/// Produces and rejects a record with `headers`. Returns the headers of its dead letter as `key=value`.
+async fn dead_letter_headers(client: &Client, headers: &[Header<'_>]) -> Vec<String> {
+    let producer = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
+    let record = ProducerRecord {
+        headers,
+        ..ProducerRecord::default()
+    };
+    producer
+        .send("t", &record)
+        .await
+        .expect("the record should be buffered")
+        .wait()
+        .await
+        .expect("the record should be acknowledged");
+    reject_next(client).await;
+
+    let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
+    consumer
+        .assign("dlq.t", 0, Start::Earliest)
+        .await
+        .expect("the partition should exist");
+    let read = async {
+        loop {
+            if let Some(records) = consumer
+                .poll()
+                .await
+                .expect("the poll should succeed")
+                .into_iter()
+                .next()
+            {
+                return records;
+            }
+        }
+    };
+    let records = tokio::time::timeout(WAIT_TIMEOUT, read)
+        .await
+        .expect("the dead letter should arrive");
+
+    let mut found = Vec::new();
+    let mut visit = |record: &record::RecordView<'_>| {
+        for (key, value) in record.headers() {
+            let value = value.map_or("null".into(), String::from_utf8_lossy);
+            found.push(format!("{key}={value}"));
+        }
+        ControlFlow::Continue(())
+    };
+    records
+        .for_each(&mut visit)
+        .expect("the records should decode");
+    found
+}
+
+#[tokio::test]
+async fn dead_letter_keeps_the_headers_of_its_record() {
+    let (_cluster, client) = start_copying_node("dlq-headers").await;
+    let headers = [
+        ("trace", Some("1")),
+        ("__dlq.errors.topic", Some("earlier")),
+        ("trace", None),
+    ];
+    let headers = headers.map(|(key, value)| Header {
+        key,
+        value: value.map(str::as_bytes),
+    });
+
+    let found = dead_letter_headers(&client, &headers).await;
+    assert_eq!(
+        found[..3],
+        ["trace=1", "trace=null", "__dlq.errors.topic=t"]
+    );
+    assert_eq!(found.len(), 8, "{found:?}");
+}
+
+#[tokio::test]
+async fn dead_letter_that_is_too_large_still_names_its_source() {
+    let (_cluster, client) = start_copying_node("dlq-large").await;
+    let topic = ConfigResource::Topic("dlq.t".to_owned());
+    set_config(&client, &topic, "max.message.bytes", Some("1000"))
+        .await
+        .unwrap();
+    let large = Header {
+        key: "large",
+        value: Some(&[0; 2_000]),
+    };
+
+    let found = dead_letter_headers(&client, &[large]).await;
+    assert_eq!(
+        found[..3],
+        [
+            "__dlq.errors.topic=t",
+            "__dlq.errors.partition=0",
+            "__dlq.errors.offset=0"
+        ]
+    );
 }
 
 #[tokio::test]
