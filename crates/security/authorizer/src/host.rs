@@ -32,12 +32,7 @@ impl AclHost {
         if let Some((address, bits)) = text.split_once('/') {
             return parse_cidr_range(address, bits).unwrap_or(AclHost::Unmatchable);
         }
-        match text.parse::<IpAddr>() {
-            // An ACL for an IPv4-mapped IPv6 address never matches. As in Java, a client that connects from such an
-            // address is identified by its IPv4 address.
-            Ok(address) if address.to_canonical() == address => AclHost::Address(address),
-            _ => AclHost::Unmatchable,
-        }
+        parse_address(text).map_or(AclHost::Unmatchable, AclHost::Address)
     }
 
     /// Rejects an empty host and malformed CIDR notation, as Kafka 4.4.0 does.
@@ -105,6 +100,27 @@ fn mask_to_prefix(address: u128, bits: u8) -> u128 {
     address & u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0)
 }
 
+/// Parses any spelling of an address that Kafka 4.4.1 matches, so that no DENY ACL is without effect. An IPv6 zone is
+/// ignored, an IPv4-mapped address stands for its IPv4 address, and leading zeros do not make a number octal.
+fn parse_address(text: &str) -> Option<IpAddr> {
+    if text.contains(':') {
+        let address = text
+            .split_once('%')
+            .map_or(text, |(address, _zone)| address);
+        return Some(address.parse::<IpAddr>().ok()?.to_canonical());
+    }
+
+    let is_decimal = text
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let octets: Vec<u8> = text
+        .split('.')
+        .map(|octet| octet.parse().ok())
+        .collect::<Option<_>>()?;
+    let octets = <[u8; 4]>::try_from(octets).ok()?;
+    is_decimal.then(|| IpAddr::from(octets))
+}
+
 #[cfg(test)]
 mod tests {
     use super::AclHost;
@@ -135,8 +151,20 @@ mod tests {
     }
 
     #[test]
+    fn address_matches_in_every_spelling() {
+        for (host, address) in [
+            ("::ffff:10.0.0.1", "10.0.0.1"),
+            ("010.0.0.001", "10.0.0.1"),
+            ("2001:DB8:0:0:0:0:0:1", "2001:db8::1"),
+            ("fe80::1%eth0", "fe80::1"),
+        ] {
+            assert!(host_matches(host, address), "{host}");
+        }
+    }
+
+    #[test]
     fn acl_host_name_is_accepted_but_never_matches_as_in_kafka() {
-        for host in ["localhost", "::ffff:127.0.0.1"] {
+        for host in ["localhost", "10.1", "10.0.0.256", "+10.0.0.1"] {
             assert_eq!(
                 (AclHost::parse(host), AclHost::validate(host)),
                 (AclHost::Unmatchable, Ok(())),

@@ -263,7 +263,7 @@ fn acl_with_host_name_is_reported_as_never_matching() {
     };
     for (host, expected) in [
         ("localhost", true),
-        ("::ffff:127.0.0.1", true),
+        ("::ffff:127.0.0.1", false),
         ("127.0.0.1", false),
         ("*", false),
     ] {
