@@ -39,6 +39,7 @@ mod operation {
 type ConfigValues = BTreeMap<String, String>;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+const DEAD_LETTER_TOPIC: &str = group_keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME.name();
 const MIN_ISR: &str = topic_keys::MIN_INSYNC_REPLICAS.name();
 const STREAMS_ASSIGNOR: &str = group_keys::STREAMS_ASSIGNOR_NAME.name();
 const STREAMS_STANDBY_REPLICAS: &str = group_keys::STREAMS_NUM_STANDBY_REPLICAS.name();
@@ -414,6 +415,15 @@ impl Controller {
     /// `streams.assignor.name` must be listed in `group.streams.assignors`.
     fn check_group_config_constraints(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         match key {
+            DEAD_LETTER_TOPIC if value.starts_with("__") => {
+                return Err(
+                    format!("{key} must not start with `__`, which marks internal topics").into(),
+                );
+            }
+            DEAD_LETTER_TOPIC if !value.is_empty() => {
+                check_topic_name(value)
+                    .map_err(|error| format!("{key} is not a topic name: {error}"))?;
+            }
             STREAMS_ASSIGNOR => {
                 let assignors = self
                     .node_config("group.streams.assignors")

@@ -51,6 +51,21 @@ struct TableRow {
     kafka_response: String,
 }
 
+impl TableRow {
+    /// Returns Kafka's response, without the IDs of unauthorized topics that AlterShareGroupOffsets leaks in 4.4.0.
+    fn expected_response(&self) -> String {
+        let (api, ..) = &self.request_key;
+        let parts = self.kafka_response.split(' ').map(|part| {
+            if api == "AlterShareGroupOffsets" && part.ends_with("[TOPIC_AUTHORIZATION_FAILED]") {
+                part.replace('#', "")
+            } else {
+                part.to_owned()
+            }
+        });
+        parts.collect::<Vec<_>>().join(" ")
+    }
+}
+
 /// Parses a `.tsv` file of recorded Kafka responses. A line that covers several API versions yields one test case per
 /// version.
 fn parse_table(table: &str) -> Vec<TableRow> {
@@ -332,7 +347,7 @@ fn every_api_matches_kafka_under_every_acl() {
             tested.insert((line.request_key.0.as_str(), line.version));
             let (actual, kafka) = (
                 response_notation::strip_successes_and_empties(&actual),
-                response_notation::strip_successes_and_empties(&line.kafka_response),
+                response_notation::strip_successes_and_empties(&line.expected_response()),
             );
             if actual != kafka {
                 let (api, _, request) = &line.request_key;

@@ -81,6 +81,7 @@ pub(crate) const EXPECTED_DIFFERENCES: &[(&str, &str)] = &[
     ("IncrementalAlterConfigs.values.broker.log.local.retention.ms", NO_CROSS_CONFIG_VALIDATION),
     ("IncrementalAlterConfigs.values.broker.log.remote.copy.lag.ms", NO_CROSS_CONFIG_VALIDATION),
     ("IncrementalAlterConfigs.values.broker.metric.reporters", NO_CROSS_CONFIG_VALIDATION),
+    ("IncrementalAlterConfigs.values.group.errors.deadletterqueue.topic.name", "an invalid topic name is rejected, as in Kafka 4.4.1"),
     ("IncrementalAlterConfigs.values.topic.confluent.*", THALWEG_ONLY_CONFIG),
     ("IncrementalAlterConfigs.values.topic.min.cleanable.dirty.ratio", STRICTER_VALIDATION),
     ("ListOffsets.isolation-2", KAFKA_UNCAUGHT_EXCEPTION),

@@ -303,6 +303,49 @@ fn group_configs_must_be_within_broker_bounds() {
 }
 
 #[test]
+fn dead_letter_topic_must_be_a_valid_name() {
+    let rig = ControllerFixture::new(1);
+    for (topic, expected) in [
+        ("dlq.jobs", ErrorCode::None),
+        ("", ErrorCode::None),
+        ("dlq.two words", ErrorCode::InvalidConfig),
+        ("__consumer_offsets", ErrorCode::InvalidConfig),
+    ] {
+        let request = set_config(
+            GROUP_RESOURCE_TYPE,
+            "g",
+            "errors.deadletterqueue.topic.name",
+            topic,
+        );
+        let decision = rig.controller.incremental_alter_configs(&request, None);
+        assert_eq!(
+            decision.response.responses[0].error_code,
+            expected.code(),
+            "{topic}"
+        );
+    }
+}
+
+#[test]
+fn unknown_config_operation_is_rejected() {
+    let mut request = set_config(
+        GROUP_RESOURCE_TYPE,
+        "g",
+        "share.isolation.level",
+        "read_committed",
+    );
+    request.resources[0].configs[0].config_operation = 4;
+
+    let decision = ControllerFixture::new(1)
+        .controller
+        .incremental_alter_configs(&request, None);
+    assert_eq!(
+        decision.response.responses[0].error_code,
+        ErrorCode::InvalidRequest.code()
+    );
+}
+
+#[test]
 fn group_session_timeout_must_exceed_heartbeat_interval() {
     let mut rig = ControllerFixture::with_static_configs(
         1,

@@ -357,6 +357,31 @@ fn leader_discovery_ms(seed: u64, elected_at: i64) -> i64 {
         - elected_at
 }
 
+#[test]
+fn observer_does_not_spin_while_no_voter_responds() {
+    for leader in [None, Some(NodeId(2))] {
+        let mut settings = settings(3, false);
+        settings.local_replica.node = NodeId(9);
+        let voters = VoterHistory::new(Offset::NONE, settings.voters.clone());
+        let state = ElectionState {
+            leader,
+            ..ElectionState::unattached(vec![])
+        };
+        let epochs = LogEpochs::new(EpochEnd::EMPTY, [], Offset::ZERO);
+        let mut observer = Quorum::new(settings, state, epochs, voters);
+
+        let mut now = MonotonicTime(0);
+        for _ in 0..100 {
+            observer.step(now, Timestamp(0), RaftInput::Tick, &mut Vec::new());
+            now = now.max(observer.next_deadline().unwrap());
+        }
+        assert!(
+            now > MonotonicTime(0).plus_millis(5_000),
+            "{leader:?}: {now:?}"
+        );
+    }
+}
+
 /// An observer must find a new leader quickly, because the new leader fences any broker that does not reach it within
 /// the 3 s session timeout.
 #[test]

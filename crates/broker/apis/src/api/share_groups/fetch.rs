@@ -27,6 +27,8 @@ use std::sync::Arc;
 use tiered::RemoteRead;
 use types::{ApiError, ErrorCode, TopicIdPartition};
 
+/// The KIP-1206 acquire mode in which a member gets whole batches.
+const BATCH_OPTIMIZED: i8 = 0;
 /// The KIP-1206 acquire mode in which a member never gets more records than it requested.
 const RECORD_LIMIT: i8 = 1;
 /// The maximum number of tiered storage reads per request. Everything read stays in memory until the response is sent.
@@ -109,6 +111,25 @@ fn delayed_error_reply(
     }))
 }
 
+/// Checks the fields that say how records are acquired.
+fn validate_acquisition(request: &ShareFetchRequest<'_>) -> Result<(), ApiError> {
+    let reason = if request.max_records < 0 {
+        format!(
+            "maxRecords is {}, but must not be negative",
+            request.max_records
+        )
+    } else if !matches!(request.share_acquire_mode, BATCH_OPTIMIZED | RECORD_LIMIT) {
+        format!(
+            "share acquire mode {} is unknown",
+            request.share_acquire_mode
+        )
+    } else {
+        return Ok(());
+    };
+
+    Err(ApiError::new(ErrorCode::InvalidRequest, reason))
+}
+
 /// Checks that a lock renewal does not also ask for records or wait for them.
 fn validate_lock_renewal(request: &ShareFetchRequest<'_>) -> Result<(), ApiError> {
     if !request.is_renew_ack {
@@ -151,6 +172,7 @@ fn prepare_fetch(
         request.member_id.as_deref(),
     )?;
     validate_lock_renewal(request)?;
+    validate_acquisition(request)?;
     let group: Arc<str> = group.into();
     let member: Arc<str> = member.into();
 

@@ -445,8 +445,12 @@ fn rejected_topic_result(
     requested: AlterShareGroupOffsetsRequestTopic<'static>,
     error: &ApiError,
 ) -> AlterShareGroupOffsetsResponseTopic<'static> {
-    // As in Kafka, the result has the ID even if the caller may not read the topic.
-    let topic = image.topics().by_name(&requested.topic_name);
+    // The ID would tell a caller who may not read the topic that it exists.
+    let is_denied = error.code == ErrorCode::TopicAuthorizationFailed;
+    let topic = image
+        .topics()
+        .by_name(&requested.topic_name)
+        .filter(|_| !is_denied);
     let partitions = requested
         .partitions
         .iter()

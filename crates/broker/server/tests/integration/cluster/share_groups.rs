@@ -264,6 +264,33 @@ async fn deleted_topic_does_not_end_share_fetch_wait_early() {
 }
 
 #[tokio::test]
+async fn share_fetch_with_a_negative_limit_or_an_unknown_mode_is_rejected() {
+    let cluster = Cluster::start("shares-invalid", 1);
+    cluster.wait_ready().await;
+    let client = crate::cluster::connect_client(&cluster).await;
+    let channel = client.any_channel().await.unwrap();
+
+    for (max_records, share_acquire_mode) in [(-1, 0), (10, 2)] {
+        let request = ShareFetchRequest {
+            group_id: Some("workers".into()),
+            member_id: Some("m".into()),
+            max_records,
+            share_acquire_mode,
+            ..ShareFetchRequest::default()
+        };
+        let waiting = channel
+            .start_request(&request, 2, WAIT_TIMEOUT)
+            .await
+            .unwrap();
+        let frame = waiting.response().await.unwrap();
+        assert_eq!(
+            frame.decode().unwrap().error_code,
+            ErrorCode::InvalidRequest.code()
+        );
+    }
+}
+
+#[tokio::test]
 async fn share_group_lag_includes_each_record_as_soon_as_it_is_produced() {
     let (_cluster, admin, producer) = setup_idle_group("shares-lag").await;
     for value in 1..20 {

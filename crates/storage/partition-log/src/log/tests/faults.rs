@@ -81,6 +81,31 @@ fn recovery_interrupted_at_any_operation_completes_on_next_start() {
 }
 
 #[test]
+fn disk_error_during_recovery_is_not_taken_for_corruption() {
+    for fault in [crate::DiskFault::Write, crate::DiskFault::Read] {
+        let mut triggered = 0;
+        for operations in 0..20 {
+            let disk = FaultyMemDisk::new(1);
+            let mut log = new_log(&disk);
+            for _ in 0..30 {
+                append_batch(&mut log, 3, 90);
+            }
+            sync_log(&disk, &mut log);
+
+            let disk = disk.crash();
+            disk.inject_fault(fault, operations);
+            drop(reopen_log(&disk, false, Offset::ZERO));
+            triggered += disk.faults_triggered();
+            disk.clear_faults();
+
+            let (recovered, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
+            assert_eq!(recovered.log_end(), log.log_end(), "{fault:?} {operations}");
+        }
+        assert!(triggered > 0, "{fault:?} never occurred");
+    }
+}
+
+#[test]
 fn returned_file_range_stays_readable_after_roll_and_retention() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
