@@ -44,7 +44,7 @@ impl GroupShardState {
     /// refresh. `topics` were created, deleted, or got other partitions or replicas.
     pub fn on_metadata(
         &mut self,
-        _now: CurrentTime,
+        now: CurrentTime,
         image: MetadataImage,
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
@@ -81,6 +81,34 @@ impl GroupShardState {
 
         self.remove_deleted_topics(&deleted_topics, effects);
         self.invalidate_cached_metadata(&changes);
+        self.rebalance_unwatched_groups(now, &changes.topics, effects);
+    }
+
+    /// Rebalances the classic groups whose leader may not notice that one of `topics` has new partitions.
+    fn rebalance_unwatched_groups(
+        &mut self,
+        now: CurrentTime,
+        topics: &BTreeSet<String>,
+        effects: &mut Effects<GroupShardState>,
+    ) {
+        if topics.is_empty() {
+            return;
+        }
+
+        let mut unwatched = Vec::new();
+        for (id, group) in &self.groups {
+            if let Group::Classic(group) = group
+                && group.may_miss_changes_of(topics)
+            {
+                unwatched.push(GroupId::clone(id));
+            }
+        }
+
+        for id in unwatched {
+            if let Some((group, mut operation)) = self.classic_context(&id, now, effects) {
+                classic::rebalance_if_uncovered(group, &mut operation);
+            }
+        }
     }
 
     /// Removes the share state and the committed offsets of deleted topics, given by ID and name.
@@ -340,3 +368,6 @@ impl StateMachine for GroupShardState {
         record.encoded_len()
     }
 }
+
+#[cfg(test)]
+mod tests;

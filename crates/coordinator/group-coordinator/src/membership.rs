@@ -75,6 +75,24 @@ pub(crate) fn unreleased_instance_error(member_id: &str, instance: &str, owner: 
     ApiError::new(ErrorCode::UnreleasedInstanceId, reason)
 }
 
+/// Checks that a member that joins again does not take another instance ID, whose holder it would then replace.
+///
+/// # Errors
+///
+/// Returns INVALID_REQUEST.
+pub(crate) fn check_same_instance(
+    member_id: &str,
+    held: Option<&str>,
+    requested: Option<&str>,
+) -> Result<(), ApiError> {
+    match requested {
+        Some(instance) if requested != held => Err(invalid_request_error(format!(
+            "Member {member_id} cannot change its instance id to {instance}. Join with a new member id."
+        ))),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Checks that `holder`, the member that currently holds an instance ID, has the given member ID. Returns that member.
 ///
 /// # Errors

@@ -258,7 +258,8 @@ impl Harness {
         let groups = GroupShardState::new(
             Arc::clone(&self.settings),
             self.image.clone(),
-            SeededRng::new(8),
+            // Member IDs must not repeat after a reload.
+            SeededRng::new(7 + self.next_request_id),
         );
         let mut shard = Shard::new(groups);
         for (at, record) in self.log.iter().enumerate() {

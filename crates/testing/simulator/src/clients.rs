@@ -4,6 +4,7 @@
 mod admin;
 mod committed_reader;
 mod consumer;
+mod deployed_consumer;
 mod member;
 mod producer;
 mod replica_mover;
@@ -13,6 +14,7 @@ mod txn_producer;
 pub(crate) use admin::Admin;
 pub(crate) use committed_reader::{ReadCommittedConsumer, committed_fetch, committed_records};
 pub(crate) use consumer::{Consumer, parse_records_from, sessionless_fetch};
+pub(crate) use deployed_consumer::SimDeployedConsumer;
 pub(crate) use member::{Member, SimOffsetCommitter, fetch_offsets};
 pub(crate) use producer::Producer;
 pub(crate) use replica_mover::SimReplicaMover;

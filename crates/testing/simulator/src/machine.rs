@@ -493,6 +493,17 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
             properties.set(name, value);
         }
     }
+    if options.has_factor(Factor::Deployments) {
+        for name in [
+            "group.min.session.timeout.ms",
+            "group.consumer.min.session.timeout.ms",
+            "group.consumer.session.timeout.ms",
+        ] {
+            properties.set(name, consumer_model::SESSION_TIMEOUT_MS.to_string());
+        }
+        properties.set("group.consumer.min.heartbeat.interval.ms", "400");
+        properties.set("group.consumer.heartbeat.interval.ms", "400");
+    }
     if options.streams {
         set_streams_properties(&mut properties, between);
     }

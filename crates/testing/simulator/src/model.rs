@@ -141,6 +141,8 @@ pub struct EventCounts {
     pub share_acquired: u64,
     /// Successful accept or reject acknowledgements by share group members.
     pub accepted: u64,
+    /// Rounds of changes to a group's consumers, after each of which every partition had exactly one owner.
+    pub deployments: u64,
     /// Logs that were compacted.
     pub compactions: u64,
     /// Network partitions between nodes.
@@ -279,7 +281,7 @@ impl EventCounts {
         self.power_losses + self.recovery_power_losses + self.kills + self.clean_stops
     }
 
-    fn counters_mut(&mut self) -> [&mut u64; 76] {
+    fn counters_mut(&mut self) -> [&mut u64; 77] {
         /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
         /// left out.
         macro_rules! all {
@@ -290,7 +292,7 @@ impl EventCounts {
         }
         all! {
             acked_batches retried_batches deduplicated_batches read offset_commits assignments metadata_changes deletions power_losses
-            recovery_power_losses kills clean_stops disk_faults offline transactions read_committed share_acquired accepted
+            recovery_power_losses kills clean_stops disk_faults offline transactions read_committed share_acquired accepted deployments
             compactions network_partitions controllers voters_removed disk_wipes leaderless_runs clock_jumps leaders reassignments dir_moves remote_segments
             store_faults counted streams_instance_exits checked_records clock_skews false_exit_notifications reappended_record_partitions late_responses
             slow_links slow_fetches_stored slow_syncs hung_disks hung_disk_failovers acked_during_hangs full_disks full_disk_rejections

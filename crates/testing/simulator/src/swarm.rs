@@ -32,6 +32,8 @@ pub enum Factor {
     Reassignments,
     /// Automatic balancing reassigns replicas.
     Balancing,
+    /// A group's consumers restart with other protocols, subscriptions and instance IDs while it rebalances.
+    Deployments,
     /// Machines lose power.
     PowerLosses,
     /// Processes are killed.
@@ -67,7 +69,7 @@ pub enum Factor {
 }
 
 impl Factor {
-    const FEATURES: [Factor; 9] = [
+    const FEATURES: [Factor; 10] = [
         Factor::TieredStorage,
         Factor::Backups,
         Factor::Mirroring,
@@ -77,6 +79,7 @@ impl Factor {
         Factor::SeveralDisks,
         Factor::Reassignments,
         Factor::Balancing,
+        Factor::Deployments,
     ];
 
     const FAULTS: [Factor; 10] = [

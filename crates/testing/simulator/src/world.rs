@@ -20,8 +20,8 @@ mod txn_topic;
 use crate::application::SimStreamsApplication;
 use crate::client_connections::ClientConnections;
 use crate::clients::{
-    Admin, Client, Consumer, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
-    SimReplicaMover, SimShareConsumer, SimTxnProducer,
+    Admin, Client, Consumer, Member, Producer, ReadCommittedConsumer, SimDeployedConsumer,
+    SimOffsetCommitter, SimReplicaMover, SimShareConsumer, SimTxnProducer,
 };
 use crate::clock::SimClock;
 use crate::connection::SimConnection;
@@ -34,7 +34,7 @@ use crate::options::{
     instance_rng, subsystem_rng,
 };
 use crate::partition_keys::key_of;
-use crate::swarm::Factors;
+use crate::swarm::{Factor, Factors};
 use crate::trace::Trace;
 use actions::{Activity, PossibleActions};
 use observations::{AffectedNodes, NodeObservation, NodeObservations};
@@ -221,6 +221,11 @@ fn create_clients(options: &Options) -> Vec<Box<dyn Client>> {
     )));
     for number in SHARE_CLIENTS {
         all.push(Box::new(SimShareConsumer::new(number, rng(number))));
+    }
+    if options.has_factor(Factor::Deployments) {
+        for consumer in SimDeployedConsumer::for_all_pods(rng(all.len())) {
+            all.push(Box::new(consumer));
+        }
     }
     all
 }

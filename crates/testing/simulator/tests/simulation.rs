@@ -551,6 +551,11 @@ fn swarm_run_with_transactions_and_share_groups_survives_crashes() {
 }
 
 #[test]
+fn swarm_run_with_deployments_gives_every_partition_one_owner() {
+    assert_swarm_run_passes(1, &[Factor::Deployments], &[Factor::Kills]);
+}
+
+#[test]
 fn swarm_run_recovers_from_a_panic_and_from_each_loss() {
     assert_swarm_run_passes(
         3,

@@ -12,17 +12,20 @@
 //!   protocols.
 //! - `CompletingRebalance` to `PreparingRebalance`: a static member is replaced, or the assignment is too large to
 //!   store.
-//! - `Stable` to `PreparingRebalance`: the leader rejoins, or the group is loaded with more members than allowed.
+//! - `Stable` to `PreparingRebalance`: the leader rejoins, a static member returns with another subscription, a
+//!   subscribed partition has no owner (`coverage`), or the group is loaded with more members than allowed.
 //!
 //! Invariants:
 //!
 //! - A member has at most one pending JoinGroup and one pending SyncGroup.
 //! - The generation is incremented each time the join phase completes.
 //! - An assignment is in the log before SyncGroup returns it.
+//! - A member's assignment changes only when the leader's next one is written.
 //! - An instance ID belongs to one member at a time; the previous holder is fenced (KIP-345).
 //! - A timer is always set at or before the earliest deadline.
 
 mod convert;
+mod coverage;
 mod errors;
 mod group;
 mod join;
@@ -31,10 +34,12 @@ mod member;
 mod offsets;
 mod operation_context;
 mod rebalance;
+mod stored_generation;
 mod sync;
 mod timers;
 
 pub(crate) use convert::assignment_bytes;
+pub(crate) use coverage::rebalance_if_uncovered;
 pub(crate) use errors::{MEMBER_ID_REQUIRED_MIN_VERSION, join_error, sync_error};
 pub use group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, State};
 pub(crate) use join::join;

@@ -33,6 +33,7 @@ mod fence;
 mod group;
 mod hash;
 mod heartbeat;
+mod inherited;
 mod leave;
 mod member;
 mod offsets;

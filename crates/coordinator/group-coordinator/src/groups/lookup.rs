@@ -27,6 +27,7 @@ impl GroupShardState {
             id,
             now,
             settings: &self.settings,
+            image: &self.image,
             rng: &mut self.rng,
             history: &mut self.rebalance_history,
             counters: &mut self.counters,

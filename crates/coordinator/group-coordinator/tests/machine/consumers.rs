@@ -88,6 +88,19 @@ fn range_protocol() -> m::join_group_request::JoinGroupRequestProtocol<'static> 
     }
 }
 
+/// Returns the number of partitions in a classic group's assignments.
+fn assigned_count(group: &classic::ClassicGroup) -> i32 {
+    let mut count = 0;
+    for member in group.members().values() {
+        for (_, partitions) in consumer_protocol::assigned_partitions(&member.assignment)
+            .expect("the assignment should decode")
+        {
+            count += i32::try_from(partitions.len()).expect("few");
+        }
+    }
+    count
+}
+
 fn set_topic_partitions(image: &mut MetadataImage, partitions: i32) {
     let topic = m::topic_record::TopicRecord {
         name: "t".into(),
@@ -557,7 +570,13 @@ impl TestDriver for ConsumerDriver {
                 // progress. During a rebalance, the log still holds the previous generation.
                 let is_settled =
                     matches!(live.state(), classic::State::Stable | classic::State::Empty);
-                let is_same = !is_settled || summarize(live) == summarize(folded);
+                // These leaders do not watch the topic, so a new coordinator may find partitions without an owner.
+                let mut expected = summarize(live);
+                if live.state() == classic::State::Stable && assigned_count(live) < self.partitions
+                {
+                    expected.0 = classic::State::PreparingRebalance.name();
+                }
+                let is_same = !is_settled || expected == summarize(folded);
                 is_same.then_some(()).ok_or_else(|| {
                     format!(
                         "the live group is {:?}, but the log gives {:?}",

@@ -9,6 +9,7 @@ use crate::options::REPLICA_MOVER_CLIENT_INDEX;
 use crate::partition_keys::{key_of, partition_key};
 use network::{PeerAddress, PeerRequest};
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
+use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::delete_records_request::DeleteRecordsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::fetch_request::FetchRequest;
@@ -109,6 +110,11 @@ impl RequestTarget {
             Some(ApiKey::EndTxn) => RequestTarget::Transactions(
                 EndTxnRequest::decode(reader, version)?
                     .transactional_id
+                    .to_string(),
+            ),
+            Some(ApiKey::ConsumerGroupHeartbeat) => RequestTarget::Group(
+                ConsumerGroupHeartbeatRequest::decode(reader, version)?
+                    .group_id
                     .to_string(),
             ),
             Some(ApiKey::JoinGroup) => RequestTarget::Group(

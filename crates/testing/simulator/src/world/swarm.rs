@@ -9,12 +9,13 @@ use server::SteppedNode;
 use types::SeededRng;
 
 /// The features that need a stable cluster to take effect for the first time.
-const SLOW_FEATURES: [Factor; 5] = [
+const SLOW_FEATURES: [Factor; 6] = [
     Factor::TieredStorage,
     Factor::Backups,
     Factor::Compaction,
     Factor::Transactions,
     Factor::ShareGroups,
+    Factor::Deployments,
 ];
 /// How long the faults wait for those features, in milliseconds.
 const WARM_UP_LIMIT_MS: i64 = 8_000;
@@ -180,6 +181,7 @@ impl Simulation {
                 counts.transactions + counts.mirrored_commits,
             ),
             (Factor::ShareGroups, counts.accepted),
+            (Factor::Deployments, counts.deployments),
             (Factor::SeveralDisks, several_disks.count() as u64),
             (Factor::Reassignments, counts.reassignments),
             (Factor::PowerLosses, counts.power_losses),

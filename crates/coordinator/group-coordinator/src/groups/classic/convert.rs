@@ -4,7 +4,9 @@
 
 use super::errors::{join_error, sync_error};
 use super::rebalance::prepare_rebalance;
-use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, OperationContext, State};
+use super::{
+    CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, OperationContext, State, rebalance_if_uncovered,
+};
 use crate::groups::consumer::{self, ConsumerGroup};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
@@ -94,8 +96,8 @@ impl ClassicGroup {
         Ok(group)
     }
 
-    /// Starts the members' session timers. If `rebalance` is `Some`, also starts a rebalance with that text as the
-    /// reason.
+    /// Starts the members' session timers. Also starts a rebalance if `rebalance` gives a reason, or if a partition has
+    /// no owner.
     pub(crate) fn start_sessions(
         &mut self,
         operation: &mut OperationContext<'_>,
@@ -108,6 +110,7 @@ impl ClassicGroup {
         if let Some(reason) = rebalance {
             prepare_rebalance(self, operation, reason);
         }
+        rebalance_if_uncovered(self, operation);
     }
 
     /// Tells members with a pending JoinGroup or SyncGroup to rejoin, because the group is becoming a consumer group.

@@ -1,11 +1,12 @@
 //! The state of a classic group, and its record.
 
 use super::member::{Member, ProtocolSupportCounts};
-use crate::Record;
+use super::stored_generation::StoredGeneration;
 use crate::errors::error_from_code;
 use crate::rebalance_history::PartitionOwners;
 use crate::record::RECORD_BYTES_MAX;
-use coordinator_core::CurrentTime;
+use crate::{GroupShardState, Record};
+use coordinator_core::{CurrentTime, Effects};
 use protocol::consumer_protocol;
 use protocol::messages::group_metadata_key::GroupMetadataKey;
 use protocol::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
@@ -86,6 +87,10 @@ pub struct ClassicGroup {
     pub(super) new_member_added: bool,
     /// The subscribed topics, if the members are consumers and their subscriptions can be parsed.
     pub(super) subscribed: Option<BTreeSet<String>>,
+    /// Whether the process that computed the assignment is known to be the leader. It then rejoins when a subscribed
+    /// topic grows.
+    pub(super) is_leader_watching: bool,
+    pub(super) stored: StoredGeneration,
 }
 
 impl ClassicGroup {
@@ -117,11 +122,13 @@ impl ClassicGroup {
             sync_deadline: None,
             new_member_added: false,
             subscribed: None,
+            is_leader_watching: false,
+            stored: StoredGeneration::default(),
         }
     }
 
     /// Restores a group from its log record.
-    pub(crate) fn from_record(value: &GroupMetadataValue<'_>) -> Self {
+    pub(crate) fn from_record(value: &GroupMetadataValue<'static>) -> Self {
         // The record has no state field. A rebalance in progress is not persisted.
         let state = if value.members.is_empty() {
             State::Empty
@@ -135,6 +142,7 @@ impl ClassicGroup {
             protocol_type: Some(value.protocol_type.to_string()).filter(|name| !name.is_empty()),
             protocol: value.protocol.as_deref().map(str::to_owned),
             leader: value.leader.as_deref().map(str::to_owned),
+            stored: StoredGeneration::new(value),
             ..Self::new_simple()
         };
 
@@ -316,8 +324,32 @@ impl ClassicGroup {
         }
     }
 
+    /// Writes the group's current generation to the log.
+    pub(crate) fn persist(&mut self, id: &str, effects: &mut Effects<GroupShardState>) {
+        let value = self.metadata_value();
+        self.stored = StoredGeneration::new(&value);
+        effects.append_applied(Record::Classic(metadata_key(id), Some(value)));
+    }
+
+    /// Writes the ID that a static member has got during a rebalance, if the log has another one for its instance.
+    pub(super) fn persist_member_id(
+        &mut self,
+        id: &str,
+        instance: &str,
+        effects: &mut Effects<GroupShardState>,
+    ) {
+        let member_id = &self.static_members[instance];
+        if let Some(value) = self.stored.replace_member_id(instance, member_id) {
+            effects.append_applied(Record::Classic(metadata_key(id), Some(value)));
+        }
+    }
+
     /// Returns the group's metadata record.
     pub(crate) fn metadata_record(&self, id: &str) -> Record {
+        Record::Classic(metadata_key(id), Some(self.metadata_value()))
+    }
+
+    fn metadata_value(&self) -> GroupMetadataValue<'static> {
         let mut members = Vec::with_capacity(self.members.len());
         for (member_id, member) in &self.members {
             let subscription = match &self.protocol {
@@ -337,7 +369,7 @@ impl ClassicGroup {
             });
         }
 
-        let value = GroupMetadataValue {
+        GroupMetadataValue {
             protocol_type: Cow::Owned(self.protocol_type.clone().unwrap_or_default()),
             generation: self.generation,
             protocol: self.protocol.clone().map(Cow::Owned),
@@ -345,8 +377,7 @@ impl ClassicGroup {
             current_state_timestamp: self.state_timestamp,
             members,
             ..GroupMetadataValue::default()
-        };
-        Record::Classic(metadata_key(id), Some(value))
+        }
     }
 
     /// Returns whether the group's metadata record is within the maximum record size.

@@ -7,9 +7,11 @@ use super::{ClassicGroup, OperationContext, State};
 use crate::group_id::GroupId;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext, consumer};
 use coordinator_core::{CurrentTime, Effects};
+use protocol::consumer_protocol;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use types::{ErrorCode, SeededRng};
 
@@ -340,6 +342,9 @@ fn add_member(
         ),
     };
     group.insert_member(id, member);
+    if let Some(instance) = join.instance_id {
+        group.persist_member_id(&operation.id, instance, operation.effects);
+    }
     prepare_rebalance_or_complete_join(group, operation, reason);
 }
 
@@ -379,6 +384,7 @@ fn replace_static_member(
     new: &str,
 ) {
     let old_leader = group.leader.clone().unwrap_or_default();
+    let old_topics = subscribed_topics(group, old);
     group.replace_member_id(operation, old, new);
 
     let until = operation.deadline_after_ms(join.session_timeout_ms);
@@ -389,42 +395,70 @@ fn replace_static_member(
     update_member(group, operation, &join, new);
 
     let instance = join.instance_id.unwrap_or_default();
-    match group.state {
-        // KIP-345: a static member keeps its assignment without a rebalance, unless it changes the group's
-        // protocol or the group's record can no longer be written.
-        State::Stable
-            if group.select_protocol() == group.protocol && group.fits_in_record(&operation.id) =>
-        {
-            let event = format!(
-                "static member {instance} rejoined as {new} without a rebalance; {old} is fenced"
-            );
-            operation.history.record_standalone_event(
-                &operation.id,
-                operation.now,
-                event,
-                group.generation,
-                group.members.len(),
-            );
-            respond_to_replaced_member(group, operation, &join, new, &old_leader);
+    let cause = match group.state {
+        State::Stable => replacement_cause(group, operation, new, old_topics.as_ref()),
+        // The group leader may be computing an assignment that uses the static member's old member ID.
+        State::CompletingRebalance => Some(""),
+        State::PreparingRebalance | State::Empty => {
+            group.persist_member_id(&operation.id, instance, operation.effects);
+            return try_complete_join(group, operation);
         }
-        State::Stable => {
-            let reason = format!(
-                "static member {instance} rejoined as {new} with different protocols; client reason: {}",
-                join.reason
-            );
-            prepare_rebalance_or_complete_join(group, operation, reason);
-        }
-        State::CompletingRebalance => {
-            // Start a new rebalance, because the group leader may be computing an assignment that uses the static
-            // member's old member ID.
-            let reason = format!(
-                "static member {instance} rejoined as {new}; client reason: {}",
-                join.reason
-            );
-            prepare_rebalance(group, operation, reason);
-        }
-        State::PreparingRebalance | State::Empty => try_complete_join(group, operation),
+    };
+
+    if let Some(cause) = cause {
+        group.persist_member_id(&operation.id, instance, operation.effects);
+        let reason = format!(
+            "static member {instance} rejoined as {new}{cause}; client reason: {}",
+            join.reason
+        );
+        return prepare_rebalance(group, operation, reason);
     }
+
+    let event =
+        format!("static member {instance} rejoined as {new} without a rebalance; {old} is fenced");
+    operation.history.record_standalone_event(
+        &operation.id,
+        operation.now,
+        event,
+        group.generation,
+        group.members.len(),
+    );
+    respond_to_replaced_member(group, operation, &join, new, &old_leader);
+}
+
+/// Returns why a stable group must rebalance after a static member has returned as `id`, or `None` if the member can
+/// keep its assignment (KIP-345).
+fn replacement_cause(
+    group: &ClassicGroup,
+    operation: &OperationContext<'_>,
+    id: &str,
+    old_topics: Option<&BTreeSet<String>>,
+) -> Option<&'static str> {
+    if group.select_protocol() != group.protocol || !group.fits_in_record(&operation.id) {
+        return Some(" with different protocols");
+    }
+
+    // The rest of the metadata, such as the owned partitions, changes with every restart.
+    if subscribed_topics(group, id).as_ref() != old_topics {
+        return Some(" with another subscription");
+    }
+
+    // The member's previous process may have been about to start this rebalance.
+    if group.uncovered_topic(operation.image).is_some() {
+        return Some(" while a partition had no owner");
+    }
+
+    None
+}
+
+/// Returns a member's topics, if it is a consumer and its subscription can be parsed.
+fn subscribed_topics(group: &ClassicGroup, id: &str) -> Option<BTreeSet<String>> {
+    if !group.uses_consumer_protocol() {
+        return None;
+    }
+
+    let metadata = group.members.get(id)?.metadata(group.protocol()?);
+    consumer_protocol::subscribed_topics(metadata).ok()
 }
 
 /// Responds to the JoinGroup request of a static member that rejoined under a new member ID, without starting a
@@ -436,8 +470,7 @@ fn respond_to_replaced_member(
     id: &str,
     old_leader: &str,
 ) {
-    let record = group.metadata_record(&operation.id);
-    operation.effects.append_applied(record);
+    group.persist(&operation.id, operation.effects);
 
     let mut response = group.join_response(id, Vec::new());
     if join.cx.version >= SKIP_ASSIGNMENT_MIN_VERSION {
@@ -509,6 +542,7 @@ impl ClassicGroup {
         }
         if self.is_leader(old) {
             self.leader = Some(new.to_owned());
+            self.is_leader_watching = false;
         }
         self.pending_syncs.remove(old);
         operation.history.replace_member_id(&operation.id, old, new);

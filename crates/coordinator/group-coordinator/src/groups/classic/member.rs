@@ -72,6 +72,11 @@ impl Member {
             .map_or(&[], |(_, metadata)| metadata)
     }
 
+    /// Returns whether the member lists `protocol`.
+    pub(crate) fn supports(&self, protocol: &str) -> bool {
+        self.protocols.iter().any(|(name, _)| name == protocol)
+    }
+
     fn protocol_names(&self) -> BTreeSet<&str> {
         self.protocols
             .iter()

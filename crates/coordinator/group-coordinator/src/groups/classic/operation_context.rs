@@ -5,6 +5,7 @@ use crate::groups::{GroupShardState, Timer};
 use crate::rebalance_history::RebalanceHistories;
 use crate::{EventCounters, Settings};
 use coordinator_core::{CurrentTime, Effects};
+use metadata::MetadataImage;
 use types::{MonotonicTime, SeededRng};
 
 /// The context for an operation on a classic group.
@@ -12,6 +13,7 @@ pub(crate) struct OperationContext<'a> {
     pub(crate) id: GroupId,
     pub(crate) now: CurrentTime,
     pub(crate) settings: &'a Settings,
+    pub(crate) image: &'a MetadataImage,
     pub(crate) rng: &'a mut SeededRng,
     pub(crate) history: &'a mut RebalanceHistories,
     pub(crate) counters: &'a mut EventCounters,

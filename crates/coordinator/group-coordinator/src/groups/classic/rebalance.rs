@@ -35,10 +35,8 @@ pub(super) fn prepare_rebalance(
     operation.record_event(reason);
 
     if group.state == State::CompletingRebalance {
-        // Members waiting for this generation's assignment will not get one and must rejoin.
-        for member in group.members.values_mut() {
-            member.assignment.clear();
-        }
+        // Members waiting for this generation's assignment will not get one and must rejoin. They keep the previous
+        // assignment, which cooperative members still consume.
         group.fail_pending_syncs(operation, ErrorCode::RebalanceInProgress);
     }
     group.pending_syncs.clear();
@@ -154,8 +152,7 @@ fn complete_empty_generation(group: &mut ClassicGroup, operation: &mut Operation
     group.leader = None;
 
     // A generation with members is persisted when the leader's assignment arrives. This one gets none.
-    let record = group.metadata_record(&operation.id);
-    operation.effects.append_applied(record);
+    group.persist(&operation.id, operation.effects);
 
     operation
         .history

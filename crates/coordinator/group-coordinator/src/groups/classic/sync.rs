@@ -5,7 +5,6 @@ use super::rebalance::prepare_rebalance;
 use super::{ClassicGroup, OperationContext, State};
 use crate::errors::error_from_code;
 use crate::groups::{GroupShardState, Reply, RequestContext, consumer};
-use crate::record::RECORD_BYTES_MAX;
 use coordinator_core::Effects;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
@@ -85,11 +84,18 @@ fn validate_sync_request(
 
     let type_conflicts = conflicts(request.protocol_type.as_deref(), group.protocol_type());
     let name_conflicts = conflicts(request.protocol_name.as_deref(), group.protocol());
-    if type_conflicts || name_conflicts {
-        return Err(error_from_code(ErrorCode::InconsistentGroupProtocol));
+    if !type_conflicts && !name_conflicts {
+        return Ok(());
     }
 
-    Ok(())
+    // Before a downgrade, the consumer group named the member's own first protocol in its JoinGroup response.
+    let member = &group.members[&*request.member_id];
+    let requested = request.protocol_name.as_deref();
+    if !type_conflicts && requested.is_some_and(|name| member.supports(name)) {
+        return Err(error_from_code(ErrorCode::RebalanceInProgress));
+    }
+
+    Err(error_from_code(ErrorCode::InconsistentGroupProtocol))
 }
 
 /// Returns whether both names are present and differ.
@@ -112,18 +118,23 @@ fn apply_assignment(
         .iter()
         .map(|entry| (&*entry.member_id, &*entry.assignment))
         .collect_map();
+    let mut previous = Vec::with_capacity(group.members.len());
     for (id, member) in &mut group.members {
         // A member that the leader left out gets an empty assignment.
-        member.assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
+        let assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
+        previous.push(std::mem::replace(&mut member.assignment, assignment));
     }
 
-    let record = group.metadata_record(&operation.id);
     // A larger record is not written, so that the log can always be loaded.
-    if record.encoded_len() > RECORD_BYTES_MAX {
+    if !group.fits_in_record(&operation.id) {
+        for (member, assignment) in group.members.values_mut().zip(previous) {
+            member.assignment = assignment;
+        }
         return reject_assignment(group, operation);
     }
 
-    operation.effects.append_applied(record);
+    group.persist(&operation.id, operation.effects);
+    group.is_leader_watching = true;
     group.transition(State::Stable, operation.now);
     operation.counters.classic_rebalances += 1;
 

@@ -5,11 +5,11 @@ use super::rebalance::{
     complete_join, prepare_rebalance, rebalance_after_removal, remove_member,
     try_complete_initial_delay, try_complete_join,
 };
-use super::{ClassicGroup, OperationContext, State};
+use super::{ClassicGroup, OperationContext, State, rebalance_if_uncovered};
 use types::MonotonicTime;
 
-/// Restarts session timers after the group is loaded. If the group exceeds its size limit, starts a rebalance to shrink
-/// it.
+/// Restarts session timers after the group is loaded. Starts a rebalance if the group exceeds its size limit, or if a
+/// partition has no owner.
 pub(crate) fn on_loaded(group: &mut ClassicGroup, operation: &mut OperationContext<'_>) {
     let ids: Vec<String> = group.members.keys().cloned().collect();
     for id in &ids {
@@ -30,6 +30,7 @@ pub(crate) fn on_loaded(group: &mut ClassicGroup, operation: &mut OperationConte
         );
         prepare_rebalance(group, operation, reason);
     }
+    rebalance_if_uncovered(group, operation);
 }
 
 /// Processes expired deadlines and schedules the next timer.

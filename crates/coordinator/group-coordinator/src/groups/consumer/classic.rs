@@ -310,11 +310,8 @@ fn updated_member(
     if let Some(instance) = &request.group_instance_id {
         member.instance_id = Some(instance.to_string());
     }
-    if let Some(rack) = &subscription.rack_id
-        && !rack.is_empty()
-    {
-        member.rack_id = Some(rack.to_string());
-    }
+    let rack = subscription.rack_id.as_deref();
+    member.rack_id = rack.filter(|rack| !rack.is_empty()).map(str::to_owned);
     if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS {
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
@@ -412,11 +409,7 @@ fn try_sync(
         request.group_instance_id.as_deref(),
         request.generation_id,
     )?;
-    let protocol = member
-        .classic
-        .as_ref()
-        .and_then(|classic| classic.supported_protocols.first());
-    check_sync_protocol(request, protocol.map(|protocol| &*protocol.name))?;
+    let subscription = synced_subscription(request, member)?;
 
     // If the member's epoch is behind the target assignment's epoch, tell the member to rejoin. The exception is a
     // member that is still revoking partitions. Such a member has only just joined, and a later heartbeat response will
@@ -426,7 +419,6 @@ fn try_sync(
         return Err(error_from_code(ErrorCode::RebalanceInProgress));
     }
 
-    let subscription = protocol.map_or(&[][..], |protocol| &protocol.metadata);
     let assignment = encode_assignment(member, subscription, operation.image)?;
     runtime.mark_synced(
         &mut operation,
@@ -442,20 +434,26 @@ fn try_sync(
     })
 }
 
-/// Checks that the protocol type and name in a SyncGroup request, where present, are those of the member.
-fn check_sync_protocol(
+/// Returns the member's subscription for the protocol that a SyncGroup request names, or else for its first protocol.
+///
+/// Any of the member's protocols is accepted. Its JoinGroup response may have come from the classic group before an
+/// upgrade, which named the protocol that all members had selected.
+fn synced_subscription<'a>(
     request: &SyncGroupRequest<'_>,
-    member_protocol: Option<&str>,
-) -> Result<(), ApiError> {
+    member: &'a Member,
+) -> Result<&'a [u8], ApiError> {
     let requested_type = request.protocol_type.as_deref();
     let requested_name = request.protocol_name.as_deref();
 
-    let type_matches = requested_type.is_none() || requested_type == Some(CONSUMER_PROTOCOL_TYPE);
-    let name_matches = requested_name.is_none() || requested_name == member_protocol;
-    if type_matches && name_matches {
-        Ok(())
-    } else {
-        Err(error_from_code(ErrorCode::InconsistentGroupProtocol))
+    let type_matches = requested_type.is_none_or(|name| name == CONSUMER_PROTOCOL_TYPE);
+    let protocol = member
+        .classic
+        .iter()
+        .flat_map(|classic| &classic.supported_protocols)
+        .find(|protocol| requested_name.is_none_or(|name| name == protocol.name));
+    match protocol {
+        Some(protocol) if type_matches => Ok(&protocol.metadata),
+        Some(_) | None => Err(error_from_code(ErrorCode::InconsistentGroupProtocol)),
     }
 }
 
@@ -513,6 +511,11 @@ pub(crate) fn heartbeat(
         member.classic_session_timeout_ms(),
     );
 
+    // No other member does this if all use the classic protocol, and they have no leader that watches the topics.
+    update_subscription(group, runtime, &mut operation, member_id, None);
+    target::update_target_assignment(group, &mut operation)?;
+
+    let member = &group.members()[member_id];
     let has_new_target = member.epoch < group.target_epoch();
     let must_revoke = member.state == MemberState::UnrevokedPartitions;
     let can_acquire = member.state == MemberState::UnreleasedPartitions

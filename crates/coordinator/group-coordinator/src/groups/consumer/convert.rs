@@ -2,10 +2,12 @@
 //! and a consumer group can be downgraded again. `group.consumer.migration.policy` controls which directions are
 //! allowed.
 
+use super::inherited::InheritedPartitions;
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashCache, records};
 use crate::assignor::TopicPartitions;
 use crate::groups::classic;
 use crate::groups::classic::ClassicGroup;
+use crate::membership::JOIN_EPOCH;
 use crate::record::{RECORD_BYTES_MAX, Record};
 use crate::settings::Settings;
 use metadata::MetadataImage;
@@ -13,9 +15,15 @@ use protocol::consumer_protocol;
 use protocol::messages::consumer_group_member_metadata_value::{
     ClassicMemberMetadata, ClassicProtocol,
 };
+use protocol::messages::consumer_protocol_assignment::TopicPartition;
+use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ApiError, CollectMap, ErrorCode};
+
+/// The standard assignors whose assignments may have user data, as in librdkafka. It only records earlier assignments,
+/// which a consumer group tracks itself.
+const STICKY_ASSIGNORS: [&str; 2] = ["cooperative-sticky", "sticky"];
 
 /// Builds the consumer group that a classic group would be upgraded to.
 ///
@@ -46,20 +54,38 @@ pub(super) fn build_upgraded_group(
         ));
     }
 
+    // A group in its first rebalance has generation 0, which is the epoch of a member that has not joined yet.
+    let epoch = group.generation().max(JOIN_EPOCH + 1);
+    let (members, has_conflict) =
+        convert_members(group, epoch, image).map_err(|error| upgrade_error(id, error.reason()))?;
+
     let mut upgraded = ConsumerGroup::default();
-    for (member_id, member) in group.members() {
-        let member = from_classic_member(group, member, image)
-            .map_err(|error| upgrade_error(id, error.reason()))?;
+    for (member_id, member) in group.members().keys().zip(members) {
         upgraded
             .assignment
             .set_target(member_id, Some(without_epochs(&member.assigned)));
         upgraded.update_member(member_id, |new| *new = member);
     }
 
+    // The joining member does not bump the epoch if it is a static member that returns, so a group whose last
+    // assignment cannot stay its target starts with a stale one.
+    let is_settled = group.state() == classic::State::Stable
+        && !has_conflict
+        && group.uncovered_topic(image).is_none()
+        && upgraded
+            .members()
+            .values()
+            .all(|member| member.is_reconciled_to(epoch));
+    let group_epoch = if is_settled {
+        epoch
+    } else {
+        epoch.saturating_add(1)
+    };
+
     let hash = hashes.combined_hash(image, &upgraded.subscribed_topics());
-    upgraded.assignment.set_epoch(group.generation(), hash);
+    upgraded.assignment.set_epoch(group_epoch, hash);
     // Timestamp 0 lets the next assignment run without waiting for the assignment interval.
-    upgraded.assignment.set_target_epoch(group.generation(), 0);
+    upgraded.assignment.set_target_epoch(epoch, 0);
 
     let records = upgraded.creation_records(id);
     if records
@@ -106,30 +132,64 @@ fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
         .collect_map()
 }
 
-/// Converts a classic group member to a consumer group member. The member's last assignment becomes both its current
-/// assignment and its target assignment.
-fn from_classic_member(
+/// Converts the members, in the order of their IDs. Also returns whether a partition was in two assignments, in which
+/// case the first member keeps it.
+fn convert_members(
     group: &ClassicGroup,
-    member: &classic::Member,
+    epoch: i32,
     image: &MetadataImage,
-) -> Result<Member, ConversionError> {
-    let assigned = decode_assignment(&member.assignment, group.generation(), image)?;
+) -> Result<(Vec<Member>, bool), ConversionError> {
+    let mut partitions = InheritedPartitions::new(image, epoch);
 
-    // During its first rebalance, the group has not selected a protocol yet. Fall back to the member's first protocol,
-    // which is safe because all of a member's protocols carry the same subscription.
-    let metadata: &[u8] = match (group.protocol(), member.protocols.first()) {
-        (Some(protocol), _) => member.metadata(protocol),
-        (None, Some((_, metadata))) => metadata,
-        (None, None) => &[],
-    };
-    let subscription =
-        consumer_protocol::subscription(metadata).map_err(|_| ConversionError::Bytes)?;
+    // Assignments come first, because a member may still report a partition that it has since lost to another.
+    let mut assignments = Vec::with_capacity(group.members().len());
+    let mut has_conflict = false;
+    for member in group.members().values() {
+        let mut assigned = OwnedPartitions::new();
+        for topic in decode_assignment(member)? {
+            has_conflict |= partitions.take(&topic.topic, &topic.partitions, &mut assigned);
+        }
+        assignments.push(assigned);
+    }
+
+    let mut members = Vec::with_capacity(assignments.len());
+    for (member, assigned) in group.members().values().zip(assignments) {
+        let subscription = decode_subscription(group, member)?;
+
+        let mut pending_revocation = OwnedPartitions::new();
+        for topic in &subscription.owned_partitions {
+            partitions.take(&topic.topic, &topic.partitions, &mut pending_revocation);
+        }
+        let state = if pending_revocation.is_empty() {
+            MemberState::Stable
+        } else {
+            MemberState::UnrevokedPartitions
+        };
+
+        members.push(Member {
+            state,
+            epoch,
+            previous_epoch: epoch,
+            assigned,
+            pending_revocation,
+            ..from_classic_member(member, &subscription)
+        });
+    }
+
+    Ok((members, has_conflict))
+}
+
+/// Converts a classic group member to a consumer group member, without its epoch and partitions.
+fn from_classic_member(
+    member: &classic::Member,
+    subscription: &ConsumerProtocolSubscription<'_>,
+) -> Member {
     let rack_id = subscription
         .rack_id
         .as_deref()
         .filter(|rack| !rack.is_empty());
 
-    Ok(Member {
+    Member {
         instance_id: member.instance_id.clone(),
         rack_id: rack_id.map(str::to_owned),
         client_id: member.client_id.clone(),
@@ -144,40 +204,41 @@ fn from_classic_member(
             member.session_timeout_ms,
             member.protocols.iter(),
         )),
-        state: MemberState::Stable,
-        epoch: group.generation(),
-        previous_epoch: group.generation(),
-        assigned,
         ..Member::default()
-    })
+    }
 }
 
-/// Decodes a classic assignment into partitions that are owned since `epoch`. Omits topics that do not exist.
-fn decode_assignment(
-    bytes: &[u8],
-    epoch: i32,
-    image: &MetadataImage,
-) -> Result<OwnedPartitions, ConversionError> {
-    if bytes.is_empty() {
-        return Ok(OwnedPartitions::new());
+/// Decodes a member's subscription for the group's protocol.
+fn decode_subscription<'a>(
+    group: &ClassicGroup,
+    member: &'a classic::Member,
+) -> Result<ConsumerProtocolSubscription<'a>, ConversionError> {
+    // During a rebalance, the group may have no protocol yet, or one that a new member does not list. All of a member's
+    // protocols name the same topics.
+    let metadata: &[u8] = match (group.protocol(), member.protocols.first()) {
+        (Some(protocol), _) if member.supports(protocol) => member.metadata(protocol),
+        (_, Some((_, metadata))) => metadata,
+        (_, None) => &[],
+    };
+    consumer_protocol::subscription(metadata).map_err(|_| ConversionError::Bytes)
+}
+
+/// Decodes the partitions of a member's last assignment.
+fn decode_assignment(member: &classic::Member) -> Result<Vec<TopicPartition<'_>>, ConversionError> {
+    if member.assignment.is_empty() {
+        return Ok(Vec::new());
     }
 
-    let assignment = consumer_protocol::assignment(bytes).map_err(|_| ConversionError::Bytes)?;
+    let assignment =
+        consumer_protocol::assignment(&member.assignment).map_err(|_| ConversionError::Bytes)?;
     // User data is the state of a custom client-side assignor, which a consumer group cannot preserve.
     let user_data = assignment.user_data.as_deref().unwrap_or_default();
-    if !user_data.is_empty() {
+    let is_sticky = STICKY_ASSIGNORS.iter().any(|name| member.supports(name));
+    if !user_data.is_empty() && !is_sticky {
         return Err(ConversionError::UserData);
     }
 
-    let mut assigned = OwnedPartitions::new();
-    for topic in &assignment.assigned_partitions {
-        if let Some(topic_image) = image.topics().by_name(&topic.topic) {
-            let partitions = topic.partitions.iter().map(|partition| (*partition, epoch));
-            assigned.insert(topic_image.id(), partitions.collect());
-        }
-    }
-
-    Ok(assigned)
+    Ok(assignment.assigned_partitions)
 }
 
 /// Builds the `ClassicMemberMetadata` that is stored for a classic-protocol member. It holds the member's session

@@ -72,6 +72,12 @@ fn previous_group(
             )?;
             Ok(PreviousGroup::Classic(Box::new(upgraded)))
         }
+        // The sender was expelled, and the group has become a classic one since. Java's consumer joins again after this
+        // error, but exits after GROUP_ID_NOT_FOUND.
+        Some(Group::Classic(group)) if group.uses_consumer_protocol() || group.is_empty() => {
+            let reason = format!("Group {id} has no members that use the consumer protocol.");
+            Err(ApiError::new(ErrorCode::UnknownMemberId, reason))
+        }
         Some(_) => Err(ApiError::new(
             ErrorCode::GroupIdNotFound,
             format!("Group {id} is not a consumer group."),
@@ -327,7 +333,9 @@ fn updated_member(
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Option<Member> {
     // Avoid copying the member if the heartbeat changes nothing, which is true of nearly every heartbeat.
-    if current.is_some_and(|member| is_unchanged_by(member, cx, request)) {
+    if request.member_epoch != JOIN_EPOCH
+        && current.is_some_and(|member| is_unchanged_by(member, cx, request))
+    {
         return None;
     }
 
@@ -336,6 +344,14 @@ fn updated_member(
     cx.client_host.clone_into(&mut member.client_host);
     // The member now uses the consumer protocol, even if it replaces a classic-protocol member.
     member.classic = None;
+
+    // A join states all fields. What it omits must not be inherited from the static member that it replaces.
+    if request.member_epoch == JOIN_EPOCH {
+        member.rack_id = None;
+        member.topics.clear();
+        member.topic_regex = Some(String::new());
+        member.assignor = None;
+    }
 
     // A null field keeps its value.
     if let Some(instance) = &request.instance_id {
@@ -357,7 +373,7 @@ fn updated_member(
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
 
-    Some(member)
+    (current != Some(&member)).then_some(member)
 }
 
 /// Returns whether the heartbeat leaves all of the member's metadata as it is.

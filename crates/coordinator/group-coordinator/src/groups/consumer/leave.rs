@@ -154,12 +154,12 @@ pub(super) fn downgrade(
     let Some(Group::Consumer(group, _)) = shard.groups.get(id) else {
         return Ok(());
     };
-    let classic = convert::build_downgraded_group(id, group, leaving, &shard.image, now)?;
+    let mut classic = convert::build_downgraded_group(id, group, leaving, &shard.image, now)?;
 
     for record in group.tombstones(id) {
         effects.append_applied(record);
     }
-    effects.append_applied(classic.metadata_record(id));
+    classic.persist(id, effects);
     shard
         .groups
         .insert(GroupId::clone(id), Group::Classic(classic));

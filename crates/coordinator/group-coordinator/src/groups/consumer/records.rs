@@ -145,7 +145,11 @@ impl ReplayableGroup for ConsumerGroup {
             Record::ConsumerMember(key, Some(value)) => {
                 self.update_member(&key.member_id, |member| member.apply_metadata(value));
             }
-            Record::ConsumerMember(key, None) => self.remove_member(&key.member_id),
+            Record::ConsumerMember(key, None) => {
+                self.remove_member(&key.member_id);
+                // Compaction during a load can hide the tombstone of the member's target, but not the target.
+                self.assignment.set_target(&key.member_id, None);
+            }
 
             Record::ConsumerTarget(_, Some(value)) => {
                 self.assignment

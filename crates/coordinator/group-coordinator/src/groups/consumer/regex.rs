@@ -216,7 +216,8 @@ fn refresh_regex(
 
     let has_changed = match group.resolved_regexes.get(regex) {
         Some(previous) => previous.topics != resolved.topics,
-        None => !resolved.topics.is_empty(),
+        // A member that has switched to this regex still has the topics of its previous subscription in its target.
+        None => !resolved.topics.is_empty() || has_subscriber_with_target(group, regex),
     };
 
     // As in Kafka, write the record even if the matching topics are unchanged. The record stores the resolution
@@ -224,6 +225,14 @@ fn refresh_regex(
     let record = records::regex_record(&operation.id, regex, &resolved);
     operation.apply_and_append(group, record);
     has_changed
+}
+
+/// Returns whether the target assignment gives partitions to a member that subscribes to `regex`.
+fn has_subscriber_with_target(group: &ConsumerGroup, regex: &str) -> bool {
+    group.members.iter().any(|(id, member)| {
+        let target = group.target_assignment(id);
+        member.subscribed_regex() == Some(regex) && target.is_some_and(|target| !target.is_empty())
+    })
 }
 
 fn empty_resolution(image: &MetadataImage, now: CurrentTime) -> ResolvedRegex {

@@ -3,8 +3,8 @@
 use super::{ConsumerGroup, LEAVE_EPOCH, Member, MemberState, STATIC_LEAVE_EPOCH, regex};
 use crate::assignor::TopicPartitions;
 use crate::membership::{
-    self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, invalid_request_error, is_blank,
-    unknown_member, unreleased_instance_error,
+    self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, check_same_instance,
+    invalid_request_error, is_blank, unknown_member, unreleased_instance_error,
 };
 use crate::settings::ConsumerSettings;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
@@ -144,6 +144,14 @@ fn validate_sender(
 ) -> Result<Option<String>, ApiError> {
     let is_joining = request.member_epoch == JOIN_EPOCH;
 
+    if is_joining && let Some(member) = group.members().get(member_id) {
+        check_same_instance(
+            member_id,
+            member.instance_id.as_deref(),
+            request.instance_id.as_deref(),
+        )?;
+    }
+
     let member = match request.instance_id.as_deref() {
         Some(instance) if is_joining => return validate_static_join(group, member_id, instance),
         Some(instance) => check_static_member(group, member_id, instance)?,
@@ -213,8 +221,8 @@ pub(super) fn check_group_size(
     Err(ApiError::new(ErrorCode::GroupMaxSizeReached, reason))
 }
 
-/// Validates the join of a static member. The joining member must either have a new instance ID or replace a member
-/// that left temporarily. Returns the ID of the member that it replaces.
+/// Validates the join of a static member. The joining member must have a new instance ID, hold it already, or replace a
+/// member that left temporarily. Returns the ID of the member that it replaces.
 fn validate_static_join(
     group: &ConsumerGroup,
     member_id: &str,
@@ -223,6 +231,11 @@ fn validate_static_join(
     let Some((holder_id, member)) = group.static_member(instance) else {
         return Ok(None);
     };
+
+    // The holder itself joins again if it was fenced, or if the response to its join was lost.
+    if holder_id == member_id && member.epoch != STATIC_LEAVE_EPOCH {
+        return Ok(None);
+    }
 
     // An instance ID can be reused only if the member that currently has it has left temporarily. The exception is a
     // classic-protocol member, which cannot signal a temporary leave and is simply fenced by the new member.

@@ -220,6 +220,19 @@ mod tests {
     }
 
     #[test]
+    fn topic_without_subscribers_leaves_the_target() {
+        let previous = TopicPartitions::from([(TOPIC_T, BTreeSet::from([0]))]);
+        let subscriptions = [BTreeSet::from([Uuid(2)]), BTreeSet::from([Uuid(3)])];
+        let members = [("a", 0), ("b", 1)].map(|(id, index)| MemberSpec {
+            id,
+            topics: &subscriptions[index],
+            previous_target: &previous,
+        });
+
+        assert_eq!(partition_counts(&assign(&members, &previous)), [0, 0]);
+    }
+
+    #[test]
     fn members_are_assigned_only_subscribed_topics() {
         let (t, u) = (
             BTreeSet::from([TOPIC_T]),

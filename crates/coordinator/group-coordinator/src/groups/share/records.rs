@@ -135,7 +135,11 @@ impl ReplayableGroup for ShareGroup {
                     .or_default()
                     .apply_metadata(value);
             }
-            Record::ShareMember(key, None) => drop(self.members.remove(&*key.member_id)),
+            Record::ShareMember(key, None) => {
+                self.members.remove(&*key.member_id);
+                // Compaction during a load can hide the tombstone of the member's target, but not the target.
+                self.assignment.set_target(&key.member_id, None);
+            }
 
             Record::ShareTarget(_, Some(value)) => {
                 self.assignment

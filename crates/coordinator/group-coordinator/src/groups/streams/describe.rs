@@ -1,7 +1,7 @@
 //! Handles StreamsGroupDescribe (KIP-1071) and application-supplied topology descriptions (KIP-1331).
 
 use super::runtime_state::MemberSession;
-use super::tasks::{Task, group_by_subtopology};
+use super::tasks::{Task, TaskRole, group_by_subtopology};
 use super::validate::not_found_error;
 use super::{Member, StreamsGroup, StreamsRuntimeState, Tasks};
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
@@ -263,10 +263,20 @@ fn describe_member(
         client_tags: client_tags.collect(),
         task_offsets: describe_task_offsets(&session.offsets),
         task_end_offsets: describe_task_offsets(&session.end_offsets),
-        assignment: describe_assignment(&member.assigned),
+        assignment: describe_assignment(&held_tasks(member)),
         target_assignment: describe_assignment(target),
         ..m::Member::default()
     }
+}
+
+/// Returns the tasks that a member is assigned or has yet to revoke.
+fn held_tasks(member: &Member) -> Tasks {
+    let mut held = member.assigned.clone();
+    for role in TaskRole::ALL {
+        let revoking = member.tasks_pending_revocation.in_role(role);
+        held.in_role_mut(role).extend(revoking.iter().cloned());
+    }
+    held
 }
 
 fn describe_assignment(tasks: &Tasks) -> m::Assignment<'static> {

@@ -131,7 +131,9 @@ fn apply_heartbeat(
     runtime.extend_session(operation, id);
     operation.maybe_finish_rebalance(group);
 
-    let send_assignment = request.member_epoch == JOIN_EPOCH || has_other_tasks;
+    // A member that reports other tasks than it was assigned may have missed the response that had them.
+    let is_behind = owned.is_some_and(|owned| owned != group.members[id].assigned);
+    let send_assignment = request.member_epoch == JOIN_EPOCH || has_other_tasks || is_behind;
     Ok(response::build_heartbeat_response(
         group,
         runtime,
@@ -350,6 +352,12 @@ fn copy_request_fields(
     metadata: &mut StreamsGroupMemberMetadataValue<'static>,
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) {
+    // A join states all fields. What it omits must not be inherited from the static member that it replaces.
+    if request.member_epoch == JOIN_EPOCH {
+        metadata.rack_id = None;
+        metadata.user_endpoint = None;
+    }
+
     if let Some(instance) = &request.instance_id {
         metadata.instance_id = Some(owned_cow(instance));
     }

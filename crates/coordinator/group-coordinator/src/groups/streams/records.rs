@@ -147,7 +147,11 @@ impl ReplayableGroup for StreamsGroup {
                     .metadata
                     .clone_from(value);
             }
-            Record::StreamsMember(key, None) => drop(self.members.remove(&*key.member_id)),
+            Record::StreamsMember(key, None) => {
+                self.members.remove(&*key.member_id);
+                // Compaction during a load can hide the tombstone of the member's target, but not the target.
+                self.target_assignments.remove(&*key.member_id);
+            }
 
             Record::StreamsTarget(_, Some(value)) => {
                 self.target_epoch = value.assignment_epoch;

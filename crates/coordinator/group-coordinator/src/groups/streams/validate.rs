@@ -6,8 +6,8 @@ use super::topology::{self, ConfiguredTopology};
 use super::{Member, StreamsGroup, StreamsRuntimeState};
 use crate::groups::Group;
 use crate::membership::{
-    self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, invalid_request_error, is_blank,
-    unknown_member, unreleased_instance_error,
+    self, JOIN_EPOCH, UNCHANGED_TIMEOUT_MS, check_instance, check_same_instance,
+    invalid_request_error, is_blank, unknown_member, unreleased_instance_error,
 };
 use crate::record::RECORD_BYTES_MAX;
 use crate::text::{owned_cow, owned_cows};
@@ -120,9 +120,14 @@ fn validate_join_fields(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<()
         }
     }
 
-    if request.topology.is_none() {
+    let Some(topology) = &request.topology else {
         return Err(invalid_request_error(
             "Topology must be non-null when (re-)joining.",
+        ));
+    };
+    if topology.epoch < 0 {
+        return Err(invalid_request_error(
+            "The topology epoch must not be negative.",
         ));
     }
 
@@ -266,6 +271,11 @@ fn validate_sender(
     let member_id = &*request.member_id;
     let is_joining = request.member_epoch == JOIN_EPOCH;
 
+    if is_joining && let Some(member) = group.members().get(member_id) {
+        let held = member.metadata.instance_id.as_deref();
+        check_same_instance(member_id, held, request.instance_id.as_deref())?;
+    }
+
     let member = match request.instance_id.as_deref() {
         Some(instance) if is_joining => return validate_static_join(group, member_id, instance),
         Some(instance) => check_static_member(group, member_id, instance)?,
@@ -293,7 +303,7 @@ fn topology_to_adopt(
     requested: StreamsGroupTopologyValue<'static>,
 ) -> Result<Option<StreamsGroupTopologyValue<'static>>, ApiError> {
     if let Some(current) = &group.topology {
-        if *current == requested {
+        if is_same_topology(current, &requested) {
             return Ok(None);
         }
         if !group.is_empty() {
@@ -318,6 +328,34 @@ fn topology_to_adopt(
     }
 
     Ok(Some(requested))
+}
+
+/// Compares two topologies, except for the order within and among their copartition groups. That order depends on how
+/// a client happens to list the topics of a join.
+fn is_same_topology(
+    first: &StreamsGroupTopologyValue<'static>,
+    second: &StreamsGroupTopologyValue<'static>,
+) -> bool {
+    first == second || sort_copartitions(first.clone()) == sort_copartitions(second.clone())
+}
+
+fn sort_copartitions(
+    mut topology: StreamsGroupTopologyValue<'static>,
+) -> StreamsGroupTopologyValue<'static> {
+    for sub in &mut topology.subtopologies {
+        for group in &mut sub.copartition_groups {
+            group.source_topics.sort_unstable();
+            group.repartition_source_topics.sort_unstable();
+        }
+        sub.copartition_groups.sort_by_cached_key(|group| {
+            (
+                group.source_topics.clone(),
+                group.repartition_source_topics.clone(),
+            )
+        });
+    }
+
+    topology
 }
 
 /// Checks that a member's owned tasks belong to the topology. Skipped until the topology is ready.

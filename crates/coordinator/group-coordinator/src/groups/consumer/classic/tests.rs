@@ -301,12 +301,15 @@ fn downgraded_group_survives_coordinator_failover() {
             classic_group(&world).state(),
             classic_group(&world).generation()
         ),
-        (classic::State::Stable, epoch)
+        (classic::State::PreparingRebalance, epoch),
+        "the partitions of the member that left need a new owner"
     );
-    assert_eq!(world.heartbeat(&id, None, epoch), ErrorCode::None);
-    let synced = world.sync(&id, epoch, &[]);
     assert_eq!(
-        decode_assigned_partitions(&world.sync_response(synced).1).len(),
+        world.heartbeat(&id, None, epoch),
+        ErrorCode::RebalanceInProgress
+    );
+    assert_eq!(
+        decode_assigned_partitions(&classic_group(&world).members()[&id].assignment).len(),
         3,
         "the member should keep its partitions"
     );

@@ -129,6 +129,27 @@ fn joined_topics_must_be_copartitioned() {
 }
 
 #[test]
+fn fixed_repartition_topic_outside_a_join_does_not_size_it() {
+    let mut join = subtopology("2", &[], &[]);
+    join.repartition_source_topics = vec![
+        topic_info("left", 0),
+        topic_info("right", 0),
+        topic_info("other", 7),
+    ];
+    join.copartition_groups = vec![copartition_group(&[], &[0, 1])];
+    let topology = topology_of(vec![
+        subtopology("0", &["a"], &["left", "other"]),
+        subtopology("1", &["b"], &["right"]),
+        join,
+    ]);
+
+    let configured =
+        configure_topology(&topology, &image_with_topics(&[("a", 2), ("b", 4)])).unwrap();
+    let counts = ["left", "right", "other"].map(|name| configured.internal[name]);
+    assert_eq!(counts, [4, 4, 7]);
+}
+
+#[test]
 fn internal_topic_with_wrong_partition_count_is_reported() {
     let mut counts = subtopology("0", &["a"], &[]);
     counts.state_changelog_topics = vec![topic_info("log", 0)];
