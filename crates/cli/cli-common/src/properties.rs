@@ -10,9 +10,17 @@ const CONFIG_DIR: &str = "${config.dir}";
 
 /// Reads a properties file, and replaces `${config.dir}` in its values with the absolute path of its directory.
 pub fn load_properties(path: &Path) -> Result<Properties, Failure> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))?;
+
+    parse_properties(&text, path)
+}
+
+/// Parses `text` as [`load_properties`] would if it were the contents of the file at `path`.
+pub fn parse_properties(text: &str, path: &Path) -> Result<Properties, Failure> {
     let unreadable =
         |error: std::io::Error| Failure::msg(format!("cannot read {}: {error}", path.display()));
-    let written = Properties::parse(&std::fs::read_to_string(path).map_err(unreadable)?);
+    let written = Properties::parse(text);
 
     let mut properties = written.clone();
     for (name, value) in written.iter() {

@@ -9,6 +9,7 @@ mod init;
 mod name_constraints;
 mod node_config;
 mod nodes;
+mod operator_settings;
 mod renew;
 mod replacement;
 mod rotate_ca;

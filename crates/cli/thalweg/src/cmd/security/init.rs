@@ -12,7 +12,7 @@ use super::files::{
     write_secret, write_world_readable,
 };
 use super::name_constraints::{ConstraintArgs, NameConstraints};
-use super::node_config::{SERVICES, Service, write_node_dir};
+use super::node_config::{SERVICES, Service, write_initial_config, write_node_dir};
 use super::nodes::{KAFKA_PORTS, Node, Port, addresses, parse_nodes};
 use crate::cmd::storage::{format_cluster, new_cluster_id};
 use auth::ScramHash;
@@ -203,7 +203,8 @@ impl Plan<'_> {
 
         let mut configs = Vec::new();
         for node in &self.nodes {
-            configs.push(write_node_dir(self.dir, node, &state, &authority)?);
+            write_node_dir(self.dir, node, &state, &authority)?;
+            configs.push(write_initial_config(self.dir, node, &state)?);
         }
 
         format_cluster(&configs, cluster_id, self.admin, &password)?;

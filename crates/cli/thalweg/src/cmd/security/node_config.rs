@@ -81,13 +81,13 @@ pub(super) const SERVICES: [Service; 5] = [
     },
 ];
 
-/// Writes the directory of `node` in `dir`, except for its data directory. Returns the node's configuration.
+/// Writes the directory of `node` in `dir`, except for its configuration and its data directory.
 pub(super) fn write_node_dir(
     dir: &Path,
     node: &Node,
     cluster: &ClusterState,
     authority: &CertificateAuthority,
-) -> Result<NodeConfig, Failure> {
+) -> Result<(), Failure> {
     let key = authority.issue_for_node(node)?;
     let node_dir = dir.join(node.name());
 
@@ -97,9 +97,16 @@ pub(super) fn write_node_dir(
     create_private_dir(&node_dir)?;
     write_secret(&node_dir.join(NODE_KEY_FILE), &key)?;
     write_world_readable(&node_dir.join(CA_CERT_FILE), &cluster.trusted_pem())?;
-    write_world_readable(&node_dir.join(DEBIAN_SCRIPT_FILE), DEBIAN_SCRIPT)?;
+    write_world_readable(&node_dir.join(DEBIAN_SCRIPT_FILE), DEBIAN_SCRIPT)
+}
 
-    let path = node_dir.join(CONFIG_FILE);
+/// Writes the initial `server.properties` of `node` to its directory in `dir`. Returns the node's configuration.
+pub(super) fn write_initial_config(
+    dir: &Path,
+    node: &Node,
+    cluster: &ClusterState,
+) -> Result<NodeConfig, Failure> {
+    let path = dir.join(node.name()).join(CONFIG_FILE);
     write_world_readable(&path, &server_properties(node, cluster))?;
 
     check_config(
@@ -138,7 +145,8 @@ fn service_lines(node: &Node, ports: &[Port]) -> String {
     Vec::from_iter(lines).join("\n")
 }
 
-fn server_properties(node: &Node, cluster: &ClusterState) -> String {
+/// Returns the configuration of `node` without the changes of an operator.
+pub(super) fn server_properties(node: &Node, cluster: &ClusterState) -> String {
     let id = node.id;
     let admin = &cluster.admin;
     let roles = match node.role {

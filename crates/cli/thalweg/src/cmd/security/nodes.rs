@@ -103,7 +103,7 @@ impl Node {
     }
 }
 
-fn format_address(host: &str, port: i32) -> String {
+pub(super) fn format_address(host: &str, port: i32) -> String {
     if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

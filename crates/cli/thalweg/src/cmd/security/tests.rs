@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use test_util::TempDir;
 
+mod added_nodes;
 mod certificates;
 
 #[derive(Parser)]
