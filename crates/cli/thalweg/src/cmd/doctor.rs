@@ -1,6 +1,7 @@
 //! `thalweg doctor`: diagnoses problems with a cluster and this machine, and suggests fixes.
 
 mod configs;
+mod durability;
 mod finding;
 mod ineffective_settings;
 mod machine;
@@ -110,9 +111,11 @@ async fn check_cluster(
     // Unreachable brokers cannot be queried.
     if are_brokers_reachable {
         findings.extend(check_disks(&admin).await?);
+        findings.extend(durability::check_log_dirs(&admin, config).await?);
         findings.extend(object_store::check_brokers(client).await?);
     }
 
+    findings.extend(durability::check_replication(&admin).await?);
     findings.extend(configs::check_configs(&admin).await?);
     if let Some(config) = config
         && are_brokers_reachable

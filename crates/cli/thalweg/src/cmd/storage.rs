@@ -2,6 +2,7 @@
 
 mod batch_scan;
 mod convert;
+mod default_dir;
 mod dump;
 mod files;
 mod format;
@@ -17,6 +18,7 @@ use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::{OutputArgs, OutputFormat};
 use cli_common::output::Failure;
+pub(crate) use default_dir::{LOG_DIR_CONFIGS, default_log_dir};
 pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup, would_format_at_startup};
 pub(crate) use format::cluster::{format_cluster, format_joining_node};
 pub(crate) use format::{

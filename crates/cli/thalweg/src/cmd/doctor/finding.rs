@@ -68,3 +68,11 @@ pub(super) fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -
                `thalweg topic trim`; both destroy their oldest records";
     Finding::warning(subject, cause, fix)
 }
+
+pub(super) fn default_log_dir_finding(node: i32, dir: impl std::fmt::Display) -> Finding {
+    Finding::warning(
+        format!("log dir {dir} of node {node}"),
+        "log.dirs is not set, so the data is in a temporary directory, which the system may empty",
+        "stop the node, move the directory to a persistent disk, and set log.dirs to its new path",
+    )
+}

@@ -1,10 +1,12 @@
 //! Checks of the local machine: resource limits, and the node that a `server.properties` describes.
 
-use crate::cmd::doctor::finding::{Finding, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
+use crate::cmd::doctor::finding::{
+    Finding, MIN_FREE_DISK_RATIO, default_log_dir_finding, nearly_full_disk_finding,
+};
 use crate::cmd::environment::Environment;
 use crate::cmd::server::StartupConfig;
 use crate::cmd::server::child_processes::check_service_configs;
-use crate::cmd::storage::would_format_at_startup;
+use crate::cmd::storage::{default_log_dir, would_format_at_startup};
 use cli_common::output::Failure;
 use cli_common::time::now_ms;
 use config::{NodeConfig, keys};
@@ -62,6 +64,9 @@ pub(super) fn check_machine(
     }
     findings.extend(check_certificates(&config));
     findings.extend(check_audit_log(&config));
+    if let Some(dir) = default_log_dir(&config).filter(|dir| dir.exists()) {
+        findings.push(default_log_dir_finding(config.node_id, dir.display()));
+    }
 
     let mut dirs = config.log_dirs.clone();
     dirs.push(config.metadata_log_dir.clone());

@@ -4,6 +4,7 @@ pub(super) mod at_startup;
 pub(super) mod cluster;
 mod scram;
 
+use crate::cmd::storage::default_dir::check_default_log_dir;
 use crate::cmd::storage::node_files::{load_config, path_error};
 use clap::Args;
 use cli_common::options::{OutputFormat, parse_feature_level};
@@ -68,6 +69,7 @@ pub(crate) struct FormatArgs {
 /// Validates all arguments, and then formats those of the node's log directories that are not formatted yet.
 pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let config = load_config(&args.config, &args.set)?;
+    check_default_log_dir(&config)?;
 
     // Store the ID as it is spelled, as Kafka does. Several spellings decode to one UUID, but nodes compare the text.
     let cluster_id = args.cluster_id.as_str();

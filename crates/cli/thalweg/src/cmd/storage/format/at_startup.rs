@@ -20,6 +20,7 @@ use super::{
 use crate::cmd::environment::{
     CLUSTER_ID, Environment, INITIAL_CONTROLLERS, INITIAL_SCRAM_CREDENTIALS,
 };
+use crate::cmd::storage::default_dir::check_default_log_dir;
 use cli_common::output::Failure;
 use config::{NodeConfig, keys};
 use metadata::MetadataVersion;
@@ -53,12 +54,14 @@ pub(crate) enum DefaultClusterId<'a> {
 /// # Errors
 ///
 /// Fails if the storage belongs to a cluster other than `CLUSTER_ID`, if a directory is neither empty nor formatted, or
-/// if the configuration does not determine the cluster ID or the first voters.
+/// if the configuration does not determine the directory, the cluster ID or the first voters.
 pub(crate) fn format_at_startup(
     config: &NodeConfig,
     environment: &Environment,
     default_id: DefaultClusterId<'_>,
 ) -> Result<(), Failure> {
+    check_default_log_dir(config)?;
+
     let configured_id = environment.cluster_id.as_deref();
     let cluster_id = match (configured_id, default_id) {
         (Some(id), _) | (None, DefaultClusterId::Fixed(id)) => id.to_owned(),
@@ -106,6 +109,8 @@ pub(crate) fn would_format_at_startup(
     config: &NodeConfig,
     environment: &Environment,
 ) -> Result<bool, Failure> {
+    check_default_log_dir(config)?;
+
     let Some(cluster_id) = environment.cluster_id.as_deref() else {
         return Ok(false);
     };
