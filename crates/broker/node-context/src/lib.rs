@@ -45,6 +45,8 @@ pub mod lifecycle_stage {
     pub const CONTROLLED_SHUTDOWN: u8 = 2;
     /// The controller has allowed the broker to shut down.
     pub const SHUTDOWN_APPROVED: u8 = 3;
+    /// The node is stopping its threads and closing its listeners, with or without the controller's approval.
+    pub const STOPPING: u8 = 4;
 }
 
 /// A node's identity, its configuration and its view of the cluster.

@@ -457,6 +457,11 @@ impl Node {
 
     /// Stops all threads except those of [`Node::stop_disk_threads`].
     fn stop_threads(&mut self) {
+        // End the heartbeats first. The controller fences a broker whose listener closes, and each later heartbeat
+        // would unfence it again and make it a leader that nobody can reach.
+        let stage = &self.broker.context.lifecycle_stage;
+        stage.store(lifecycle_stage::STOPPING, Ordering::Release);
+
         // Stop the consumer lag sampler first, so that it can write its last samples while partitions still accept
         // records.
         for (stop_sender, thread) in self.on_demand_event_loops.drain(..) {

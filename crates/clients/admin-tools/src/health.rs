@@ -51,7 +51,7 @@ impl ClusterHealth {
 }
 
 /// Checks the health of brokers, controllers and partitions. Leaves out what should not block an operation: advisory
-/// problems, and a lack of brokers, which only a restart or a resize can fix.
+/// problems, and a lack of brokers or voters, which only a restart or a resize can fix.
 ///
 /// # Errors
 /// Fails if no broker responds.
@@ -103,9 +103,11 @@ async fn check_cluster(admin: &Admin, purpose: Purpose) -> Result<ClusterHealth,
     problems.extend(unfenced_broker_problems(&facts));
 
     if purpose == Purpose::Report {
-        let registered_brokers = cluster.brokers.len();
-        problems
-            .extend(missing_brokers::diagnose(admin, registered_brokers, &facts, &topics).await);
+        let quorum = quorum.as_ref();
+        problems.extend(quorum.and_then(two_voters_problem));
+        problems.extend(
+            missing_brokers::diagnose(admin, &cluster.brokers, quorum, &facts, &topics).await,
+        );
     }
     problems.sort_by(|a, b| a.subject.cmp(&b.subject));
 
@@ -369,6 +371,24 @@ fn diagnose_observer(
     } else {
         None
     }
+}
+
+/// Reports a quorum of two voters. It looks redundant, but is less available than a single voter, because its majority
+/// is both.
+fn two_voters_problem(quorum: &QuorumDescription) -> Option<HealthProblem> {
+    let [first, second] = &quorum.voters[..] else {
+        return None;
+    };
+
+    Some(HealthProblem::new(
+        HealthSeverity::Degraded,
+        "the metadata quorum",
+        format!(
+            "has two voters: if controller {} or {} stops, no partition can get a new leader",
+            first.node_id, second.node_id
+        ),
+        "start a third controller, and add it with `thalweg cluster add-controller`",
+    ))
 }
 
 fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {

@@ -1,6 +1,7 @@
 //! Balances a cluster or drains a broker: collects the state of the cluster, re-exports the planner that takes it as
 //! input, and executes the plan.
 
+mod cordon;
 mod execution;
 mod throttle;
 
@@ -10,6 +11,7 @@ pub use balancer::{
     Reason, ReplicaAssignment, Schedule, plan_balance, plan_drain,
 };
 use client::{Admin, Error, LogDirDescription, Reassignment};
+pub use cordon::{Cordon, cordon_for_drain};
 pub use execution::{ExecutionOptions, check_plan_can_start, execute_plan};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -224,7 +224,9 @@ impl App {
             let topic = metadata.topics.get(name)?;
             i32::try_from(topic.partitions.len()).ok()
         })?;
-        let options = self.options_for_cluster(&topology, &resolved_topology, &metadata);
+        let options = self.options.clone();
+        let source_factor =
+            Self::source_replication_factor(&topology, &resolved_topology, &metadata);
 
         let source_topic_ids = SourceTopicIds::new(&topology, &resolved_topology, &metadata);
         source_topic_ids
@@ -237,8 +239,14 @@ impl App {
             .await?;
 
         let admin = Admin::new(client.clone());
-        let internal =
-            topics::ensure_topics(&admin, &metadata, &resolved_topology.internal, &options).await?;
+        let internal = topics::ensure_topics(
+            &admin,
+            &metadata,
+            &resolved_topology.internal,
+            &options,
+            source_factor,
+        )
+        .await?;
         // A state directory has only one file of topic IDs, so applications that share it cannot use that.
         if options.shared_state_dir.is_none() {
             source_topic_ids.check_and_save(state.state_dir.path(), &internal)?;
@@ -264,6 +272,7 @@ impl App {
             running_tasks: Mutex::default(),
             remote_queries: options.serve_remote_queries.then(RemoteQueryChannel::new),
             options,
+            source_factor,
             state_tracker: self.handle.state_tracker.clone(),
             counters: self.handle.counters.clone(),
             paused_rx: self.handle.subscribe_to_pause_state(),
@@ -271,24 +280,19 @@ impl App {
         })
     }
 
-    /// Returns the options, with the replication factor of the source topics unless one is configured.
-    fn options_for_cluster(
-        &self,
+    /// Returns the highest replication factor among the source topics.
+    fn source_replication_factor(
         topology: &Topology,
         resolved_topology: &ResolvedTopology,
         metadata: &ClusterMetadata,
-    ) -> StreamsOptions {
+    ) -> Option<i16> {
         let source_topics = resolved_topology
             .subtopology_by_source
             .keys()
             .filter(|&&topic| !topology.is_internal(topic))
             .map(|&topic| &*topology.topics()[topic]);
-        let inherited = metadata.replication_factor(source_topics);
 
-        StreamsOptions {
-            replication_factor: self.options.replication_factor.or(inherited),
-            ..self.options.clone()
-        }
+        metadata.replication_factor(source_topics)
     }
 
     fn open_state(&self) -> Result<LocalState, Error> {

@@ -77,8 +77,8 @@ pub struct StreamsOptions {
     /// A state directory shared with other applications in the same process. If set, `state_storage` and `state_dir`
     /// are ignored.
     pub shared_state_dir: Option<SharedStateDir>,
-    /// `replication.factor` of the topics that the application creates. `None` uses the highest replication factor
-    /// among its source topics. Kafka Streams uses the broker's default instead, which is often 1.
+    /// `replication.factor` of the topics that the application creates. `None` uses the cluster's default, or the
+    /// highest replication factor among the source topics if that is higher.
     pub replication_factor: Option<i16>,
     /// `topic.*`: configs for the topics that the application creates.
     pub topic_configs: BTreeMap<String, String>,

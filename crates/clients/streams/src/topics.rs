@@ -21,12 +21,13 @@ pub(crate) async fn ensure_topics(
     known: &ClusterMetadata,
     topics: &[InternalTopic],
     options: &StreamsOptions,
+    source_factor: Option<i16>,
 ) -> Result<BTreeMap<Arc<str>, Uuid>, Error> {
     let mut ids = BTreeMap::new();
     for topic in topics {
         let found = match known.topics.get(&*topic.name) {
             Some(found) => found.clone(),
-            None => create_internal_topic(admin, topic, options).await?,
+            None => create_internal_topic(admin, topic, options, source_factor).await?,
         };
 
         let partitions = found.partitions.len();
@@ -71,6 +72,7 @@ async fn create_internal_topic(
     admin: &Admin,
     topic: &InternalTopic,
     options: &StreamsOptions,
+    source_factor: Option<i16>,
 ) -> Result<TopicMetadata, Error> {
     let new = NewTopic {
         name: topic.name.to_string(),
@@ -87,14 +89,14 @@ async fn create_internal_topic(
             .entry(TIMESTAMP_LIMIT_CONFIG.to_owned())
             .or_insert_with(|| i64::MAX.to_string());
 
-        match create_if_missing(admin, &unlimited).await {
+        match create_if_missing(admin, &unlimited, source_factor).await {
             // Brokers before Kafka 3.6 have neither the config nor the limit.
             Err(Error::Client(error)) if error.code() == Some(ErrorCode::InvalidConfig) => {}
             created => return created,
         }
     }
 
-    create_if_missing(admin, &new).await
+    create_if_missing(admin, &new, source_factor).await
 }
 
 /// Creates a single-partition topic unless it exists.
@@ -103,6 +105,7 @@ pub(crate) async fn ensure_single_partition_topic(
     name: &str,
     configs: &[(&str, &str)],
     options: &StreamsOptions,
+    source_factor: Option<i16>,
 ) -> Result<(), Error> {
     let new = NewTopic {
         name: name.to_owned(),
@@ -116,12 +119,16 @@ pub(crate) async fn ensure_single_partition_topic(
     };
 
     let admin = Admin::new(client.clone());
-    create_if_missing(&admin, &new).await?;
+    create_if_missing(&admin, &new, source_factor).await?;
     enforce_configs(&admin, name, options).await
 }
 
-async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<TopicMetadata, Error> {
-    match admin.create_topic(new, false).await {
+async fn create_if_missing(
+    admin: &Admin,
+    new: &NewTopic,
+    source_factor: Option<i16>,
+) -> Result<TopicMetadata, Error> {
+    match admin.create_derived_topic(new, source_factor).await {
         Ok(_) => {}
         // Another instance created it first.
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}

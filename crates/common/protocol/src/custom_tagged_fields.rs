@@ -130,6 +130,10 @@ pub const SQL_SERVER_TAG: u32 = 10_070;
 /// request. The value in the response is the Thalweg version as UTF-8, such as `0.1.0`.
 pub const NODE_VERSION_TAG: u32 = 10_071;
 
+/// The tag with which a client asks for the active controller's `default.replication.factor`, by setting it with an
+/// empty value in a DescribeQuorum request. The response has it, as an `int16`, if the controller's file sets one.
+pub const DEFAULT_REPLICATION_FACTOR_TAG: u32 = 10_072;
+
 /// The tag with which a client asks for a broker's recent traffic, latency, lag and disk usage. In a DescribeCluster
 /// request, the value is the length of the period in ms, as an `int64`. The value in the response is a
 /// [`BrokerHistory`](crate::broker_history::BrokerHistory), or is empty if the caller may not describe the cluster.

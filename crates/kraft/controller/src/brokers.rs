@@ -13,6 +13,7 @@
 //! Invariants:
 //!
 //! - A broker's epoch is the offset of its registration record. A heartbeat with any other epoch is rejected.
+//! - An incarnation that was fenced in controlled shutdown is never unfenced.
 //! - A new incarnation cannot register while the previous one is unfenced and has a live session.
 //! - A registration record follows all changes that remove the previous incarnation's replicas from the ISRs and, after
 //!   an unclean shutdown that may have lost committed records, from the eligible leader replicas.
@@ -20,6 +21,7 @@
 use crate::disk_health::DiskHealth;
 use crate::partition_change::PartitionChangeSpec;
 use crate::recovery_state::RecoveryState;
+use crate::resource_types::BROKER_RESOURCE_TYPE;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::topic_keys;
 use metadata::{
@@ -445,7 +447,9 @@ impl Controller {
         }
 
         let is_starting = is_fenced && !is_caught_up;
-        if request.want_fence || request.want_shut_down || is_starting {
+        // A heartbeat from before the shutdown can arrive late, on another connection.
+        let has_shut_down = is_fenced && self.is_shutting_down(node);
+        if request.want_fence || request.want_shut_down || is_starting || has_shut_down {
             BrokerTarget::Fenced
         } else {
             BrokerTarget::Active
@@ -654,8 +658,16 @@ impl Controller {
             broker_epoch: broker.epoch().0,
             ..UnregisterBrokerRecord::default()
         };
+
+        // A new broker that reuses the ID must not inherit the cordon with which this one was drained.
+        let name = node.to_string();
+        let mut configs = self.current_configs(BROKER_RESOURCE_TYPE, &name);
+        configs.remove(metadata::CORDON_CONFIG);
+
+        let mut records = vec![(record.into(), 0)];
+        records.extend(self.config_records(BROKER_RESOURCE_TYPE, &name, &configs));
         Ok(ControllerResult {
-            records: vec![(record.into(), 0)],
+            records,
             response: UnregisterBrokerResponse::default(),
         })
     }

@@ -38,8 +38,8 @@ mod operation {
 
 type ConfigValues = BTreeMap<String, String>;
 
-const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const DEAD_LETTER_TOPIC: &str = group_keys::ERRORS_DEADLETTERQUEUE_TOPIC_NAME.name();
+const CORDONED_LOG_DIRS: &str = metadata::CORDON_CONFIG;
 const MIN_ISR: &str = topic_keys::MIN_INSYNC_REPLICAS.name();
 const STREAMS_ASSIGNOR: &str = group_keys::STREAMS_ASSIGNOR_NAME.name();
 const STREAMS_STANDBY_REPLICAS: &str = group_keys::STREAMS_NUM_STANDBY_REPLICAS.name();

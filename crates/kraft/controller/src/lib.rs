@@ -16,6 +16,7 @@ mod client_quotas;
 mod configs;
 mod controllers;
 mod dead_letters;
+mod default_replication;
 mod demotions;
 mod directories;
 mod disk_health;

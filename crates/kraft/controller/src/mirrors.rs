@@ -508,7 +508,7 @@ impl Controller {
 
     /// Returns the source's replication factor, limited to the number of usable brokers, but at least the default.
     fn derived_replication_factor(&self, source_factor: i16) -> i16 {
-        let usable = self.image.brokers().filter(|broker| !broker.is_cordoned());
+        let usable = self.image.uncordoned_brokers();
         let broker_count = i16::try_from(usable.count()).unwrap_or(i16::MAX);
 
         source_factor

@@ -77,6 +77,8 @@ impl<'r> ReplicaState<'r> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Choice {
     pub(crate) leader: NodeId,
+    /// Whether the leader has reported its log, so that it was compared with the others.
+    pub(crate) has_report: bool,
     /// The replicas that may have more records and are worth a bounded wait.
     pub(crate) awaited: Vec<NodeId>,
 }
@@ -173,6 +175,7 @@ pub(crate) fn choose(
 
     Ok(Choice {
         leader: leader.node,
+        has_report: leader.report.is_some(),
         awaited,
     })
 }

@@ -4,6 +4,7 @@
 use crate::log_report::LogReport;
 use crate::partition_change::LastResort;
 use crate::recovery_choice::{Choice, RecoveryBlocker};
+use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::sweep_position::first_partition;
 use config::topic_keys;
 use metadata::{BrokerRegistration, PartitionRegistration, Topics};
@@ -24,6 +25,8 @@ pub enum RecoveryEvent {
         /// The log end offset that each replica reported.
         log_end_offsets: Vec<(i32, i64)>,
     },
+    /// This replica outside the ISR and the ELR was elected although it has not reported its log.
+    ElectedWithoutReport(NodeId),
     /// The partition stays offline.
     Blocked(RecoveryBlocker),
 }
@@ -95,7 +98,11 @@ impl RecoveryState {
     }
 
     /// Updates this state for a record that concerns a broker or a config.
-    pub(crate) fn track_brokers_and_configs(&mut self, record: &MetadataRecord<'_>) {
+    pub(crate) fn track_brokers_and_configs(
+        &mut self,
+        record: &MetadataRecord<'_>,
+        topics: &Topics,
+    ) {
         match record {
             MetadataRecord::RegisterBroker(broker) => {
                 self.starting.insert(NodeId(broker.broker_id));
@@ -109,7 +116,16 @@ impl RecoveryState {
             MetadataRecord::Config(config)
                 if config.name == topic_keys::MIN_INSYNC_REPLICAS.name() =>
             {
-                for recovery in self.partitions.values_mut() {
+                let affected = if config.resource_type == TOPIC_RESOURCE_TYPE
+                    && let Some(topic) = topics.by_name(&config.resource_name)
+                {
+                    self.partitions
+                        .range_mut((topic.id(), 0)..=(topic.id(), i32::MAX))
+                } else {
+                    self.partitions.range_mut(..)
+                };
+
+                for (_, recovery) in affected {
                     recovery.witnesses.clear();
                 }
             }
@@ -218,6 +234,11 @@ impl PartitionRecovery {
         let deadline = waiting_since.plus_millis(timeout_ms);
         if !choice.awaited.is_empty() && now < deadline {
             return (LastResort::Deferred, None);
+        }
+
+        if !choice.has_report {
+            let event = RecoveryEvent::ElectedWithoutReport(choice.leader);
+            return (LastResort::Elect(choice.leader), Some(event));
         }
 
         let log_end_offsets = self

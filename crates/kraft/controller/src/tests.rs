@@ -1,4 +1,5 @@
 mod auto_balancer;
+mod default_replication;
 mod isr;
 mod kafka_errors;
 mod log_dirs;
@@ -615,6 +616,11 @@ fn broker_is_unfenced_after_catching_up_and_fenced_after_shutdown() {
         "shutdown should wait until the partitions have new leaders"
     );
     assert_eq!(send_heartbeat(71, false, true), (true, true, true));
+    assert_eq!(
+        send_heartbeat(70, false, false),
+        (true, true, false),
+        "a late heartbeat should not unfence a broker that has shut down"
+    );
 }
 
 #[test]

@@ -101,10 +101,14 @@ impl Controller {
         budget: &mut usize,
     ) -> Result<ValidatedTopic, ApiError> {
         self.check_new_topic_name(&topic.name)?;
-        let configs = self.new_topic_configs(topic)?;
+        let mut configs = self.new_topic_configs(topic)?;
 
         let assignments = if topic.assignments.is_empty() {
-            self.automatic_assignment(topic, budget)?
+            let factor = match topic.replication_factor {
+                UNSPECIFIED => self.apply_default_replication(&topic.name, policy, &mut configs),
+                factor => factor,
+            };
+            self.automatic_assignment(topic, factor, budget)?
         } else {
             self.manual_assignment(topic, budget)?
         };
@@ -178,10 +182,11 @@ impl Controller {
         Ok(configs)
     }
 
-    /// Chooses the replicas of each partition of a topic that has no manual assignment.
+    /// Chooses `factor` replicas for each partition of a topic that has no manual assignment.
     fn automatic_assignment(
         &mut self,
         topic: &CreatableTopic<'_>,
+        factor: i16,
         budget: &mut usize,
     ) -> Result<Vec<Vec<NodeId>>, ApiError> {
         let partitions = if topic.num_partitions == i32::from(UNSPECIFIED) {
@@ -196,10 +201,6 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
         }
 
-        let factor = match topic.replication_factor {
-            UNSPECIFIED => self.settings.default_replication_factor,
-            factor => factor,
-        };
         if factor < 1 {
             let reason =
                 "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -237,8 +238,7 @@ impl Controller {
 
     fn usable_brokers(&self) -> Vec<UsableBroker> {
         self.image
-            .brokers()
-            .filter(|broker| !broker.is_cordoned())
+            .uncordoned_brokers()
             .map(|broker| UsableBroker {
                 node: broker.node(),
                 rack: broker.record.rack.as_deref().map(str::to_owned),

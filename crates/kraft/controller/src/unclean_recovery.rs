@@ -41,7 +41,8 @@ impl Controller {
             }
         }
 
-        self.recovery.track_brokers_and_configs(record);
+        self.recovery
+            .track_brokers_and_configs(record, self.image.topics());
         self.image.apply(record, &mut MetadataChanges::default());
 
         if let Some((key, before)) = changed_partition {

@@ -5,6 +5,7 @@
 //! the corresponding API is not implemented yet, so no metadata in an existing data directory is lost.
 
 mod coordinator_partition;
+mod cordon;
 mod demotion;
 mod features;
 mod image;
@@ -15,6 +16,7 @@ mod snapshot;
 mod topics;
 
 pub use coordinator_partition::coordinator_partition;
+pub use cordon::CORDON_CONFIG;
 pub use demotion::{Demotion, DemotionReason};
 pub use features::{
     ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,

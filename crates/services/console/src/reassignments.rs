@@ -254,8 +254,8 @@ fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMa
 }
 
 /// Starts to execute the partition reassignments listed in the request body, in throttled batches. Each entry's `to`
-/// field lists the target replicas. The optional `drain` field names the broker being drained, which may be offline,
-/// and `throttle` limits the copying in bytes per second and broker.
+/// field lists the target replicas. The optional `drain` field names the broker being drained, which is cordoned and
+/// may be offline, and `throttle` limits the copying in bytes per second and broker.
 ///
 /// If every `to` is null, cancels the listed reassignments instead.
 pub(crate) async fn execute_reassignment(
@@ -274,7 +274,7 @@ pub(crate) async fn execute_reassignment(
         }
     };
 
-    let is_cancellation = moves.iter().all(|(_, _, to)| to.is_none());
+    let is_cancellation = drained.is_none() && moves.iter().all(|(_, _, to)| to.is_none());
     if is_cancellation {
         let rejected = ctx.admin.reassign(&moves).await?;
         client::PartitionFailure::check(rejected)
@@ -295,15 +295,50 @@ async fn start_reassignments(
 ) -> Result<(), HttpError> {
     let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
     let plan = requested_plan(&cluster, moves)?;
-    admin_tools::plan::check_plan_can_start(&ctx.admin, &cluster, drained)
+    admin_tools::plan::check_plan_can_start(&ctx.admin, drained)
         .await
-        .map_err(|error| match error {
-            Error::Invalid(reason) => HttpError::new(409, reason),
-            other => HttpError::from(other),
-        })?;
-
+        .map_err(conflict_if_invalid)?;
     let options = execution_options(body, drained)?;
+
+    if let Some(broker) = drained {
+        cordon_drained_broker(ctx, broker, &plan).await?;
+    }
     start_execution(Arc::clone(ctx), &cluster, plan, options)
+}
+
+/// Cordons the `broker` that `plan` drains. Fails if the plan would leave a replica on it, such as one of a topic that
+/// was created while the user reviewed the plan.
+async fn cordon_drained_broker(
+    ctx: &UserContext,
+    broker: i32,
+    plan: &[PlannedReassignment],
+) -> Result<(), HttpError> {
+    let cordon = admin_tools::plan::cordon_for_drain(&ctx.admin, broker)
+        .await
+        .map_err(conflict_if_invalid)?;
+
+    let moved: BTreeSet<(&str, i32)> = plan
+        .iter()
+        .filter(|planned| !planned.target_replicas.contains(&broker))
+        .map(|planned| (planned.current.topic.as_str(), planned.current.partition))
+        .collect();
+    for assigned in admin_tools::plan::replica_assignments(&ctx.admin).await? {
+        let (topic, partition) = (assigned.topic.as_str(), assigned.partition);
+        if assigned.replicas.contains(&broker) && !moved.contains(&(topic, partition)) {
+            let reason = format!(
+                "the plan leaves a replica of {topic}-{partition} on the drained broker: review a new plan ({cordon})"
+            );
+            return Err(HttpError::new(409, reason));
+        }
+    }
+    Ok(())
+}
+
+fn conflict_if_invalid(error: Error) -> HttpError {
+    match error {
+        Error::Invalid(reason) => HttpError::new(409, reason),
+        other => HttpError::from(other),
+    }
 }
 
 /// Parses the `moves` of a request. Returns `None` if they are malformed.

@@ -192,13 +192,13 @@ impl TopicPreparer<'_> {
         let topic = NewTopic {
             name: name.clone(),
             partitions: requested.partitions.or(inherited.partitions),
-            replication_factor: requested.replicas.or(inherited.replicas),
+            replication_factor: requested.replicas,
             configs: configs.into_iter().collect(),
             ..NewTopic::default()
         };
 
         Admin::new(self.client.clone())
-            .create_topic(&topic, false)
+            .create_derived_topic(&topic, inherited.replicas)
             .await?;
         Ok(())
     }

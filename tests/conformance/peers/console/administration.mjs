@@ -204,6 +204,10 @@ async function plans() {
   await check("cluster");
   await execute("Drain broker 3");
   await until("broker 3 is drained", () => onBroker3() === 0);
+  const isCordoned = () => String(thalweg("config get --broker 3")).includes("cordoned.log.dirs");
+  ensure(isCordoned(), "the drained broker is not cordoned");
+  thalweg("config set --broker 3 --unset cordoned.log.dirs");
+  await until("broker 3 is no longer cordoned", () => !isCordoned());
   await page.goto(`${base}/cluster`);
   await execute("Balance");
   await until("broker 3 has replicas again", () => onBroker3() > 0);

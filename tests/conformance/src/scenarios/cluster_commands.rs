@@ -149,6 +149,25 @@ fn check_replica_moves(all: &[Cli]) -> Result<(), TestError> {
     cli.run_for_stdout(&["cluster", "drain", "1", "--execute"])?;
     await_replicas(all, "rides", |replicas| replicas == [[3, 2]; 3])?;
 
+    let created = cli.run_for_stdout(&["topic", "create", "later", "--validate-only"])?;
+    ensure_contains(&created, &["replication factor 2"])?;
+    cli.run_for_stdout(&[
+        "config",
+        "set",
+        "--broker",
+        "1",
+        "--unset",
+        "cordoned.log.dirs",
+    ])?;
+    poll_until(
+        CLIENT_DEADLINE,
+        || "broker 1 is still cordoned".to_owned(),
+        || {
+            let created = cli.run_for_stdout(&["topic", "create", "later", "--validate-only"])?;
+            Ok(created.contains("replication factor 3").then_some(()))
+        },
+    )?;
+
     let plan = cli.run_for_stdout(&["cluster", "balance", "--execute", "--output", "json"])?;
     let moves: Vec<Value> = plan
         .lines()

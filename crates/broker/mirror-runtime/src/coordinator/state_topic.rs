@@ -308,7 +308,7 @@ fn build_batch(id: Uuid, value: Option<&[u8]>, timestamp: Timestamp) -> Vec<u8> 
 
 /// Creates the state topic. It is no error if another broker has just done so.
 async fn create(context: &NodeContext) -> Result<(), MirrorError> {
-    let broker_count = context.image().brokers().count() as i64;
+    let broker_count = context.image().uncordoned_brokers().count() as i64;
     let configured_replicas = context.config.get(keys::OFFSETS_TOPIC_REPLICATION_FACTOR);
     let configs = TOPIC_CONFIGS.map(|(name, value)| CreatableTopicConfig {
         name: name.into(),

@@ -6,10 +6,11 @@
 //! - `STARTING` to `SERVING`: a heartbeat response reports that the broker is unfenced.
 //! - `SERVING` to `CONTROLLED_SHUTDOWN`: controlled shutdown starts.
 //! - `CONTROLLED_SHUTDOWN` to `SHUTDOWN_APPROVED`: a heartbeat response allows the broker to shut down.
+//! - Any stage to `STOPPING`: the node stops its threads.
 //!
 //! Invariants:
 //!
-//! - No heartbeat is sent after `SHUTDOWN_APPROVED`, because an Apache Kafka controller would unfence the broker again.
+//! - No heartbeat is sent in `SHUTDOWN_APPROVED` or `STOPPING`, because the controller could unfence the broker again.
 //! - A broker that has left `STARTING` never registers over another process with its ID. It halts instead, because it
 //!   would otherwise take the ID back, with outdated logs, as soon as its replacement is fenced. The quorum's only
 //!   voter is exempt.
@@ -129,9 +130,12 @@ impl BrokerLifecycle {
         requests: &mut BackgroundRequests,
     ) {
         let node_stage = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
-        if node_stage == lifecycle_stage::SHUTDOWN_APPROVED {
-            // The controller has fenced the broker and approved its shutdown, so stop sending heartbeats. Another
-            // heartbeat would unfence the broker, and other nodes would then wait for it until its session expires.
+        if matches!(
+            node_stage,
+            lifecycle_stage::SHUTDOWN_APPROVED | lifecycle_stage::STOPPING
+        ) {
+            // The controller has fenced the broker or is about to, so stop sending heartbeats. Another heartbeat would
+            // unfence the broker, and other nodes would then wait for it until its session expires.
             return;
         }
         let is_serving = node_stage == lifecycle_stage::SERVING;

@@ -77,7 +77,7 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
 
     let elected = events
         .iter()
-        .filter(|(_, event)| matches!(event, RecoveryEvent::Elected { .. }))
+        .filter(|(_, event)| !matches!(event, RecoveryEvent::Blocked(_)))
         .count();
     let metrics = &broker.context.metrics.replicas;
     metrics.unclean_recoveries.add(elected as u64);
@@ -89,6 +89,9 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
                 log_end_offsets,
             } => {
                 tracing::warn!(%partition, %leader, ?log_end_offsets, "no in-sync replica is available; elected the replica with the most complete log");
+            }
+            RecoveryEvent::ElectedWithoutReport(leader) => {
+                tracing::warn!(%partition, %leader, "no in-sync replica is available; elected a replica that has not reported its log");
             }
             RecoveryEvent::Blocked(reason) => {
                 tracing::warn!(%partition, %reason, "no in-sync replica is available; cannot elect a leader yet");

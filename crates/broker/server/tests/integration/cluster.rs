@@ -8,6 +8,7 @@ mod compaction;
 mod controllers;
 mod damage;
 mod dead_letters;
+mod defaults;
 mod dynamic_configs;
 mod elections;
 mod empty_disks;

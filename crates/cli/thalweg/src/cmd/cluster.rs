@@ -37,7 +37,7 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Move all replicas off a broker
+    /// Move all replicas off a broker, and keep new ones off it
     #[command(after_help = examples!("thalweg cluster drain 3", "thalweg cluster drain 3 --execute"))]
     Drain {
         /// The broker ID

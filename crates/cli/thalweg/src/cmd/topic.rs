@@ -42,7 +42,7 @@ pub(crate) enum TopicCommand {
         /// Number of partitions [default: the broker's]
         #[arg(long, short)]
         partitions: Option<i32>,
-        /// Replication factor [default: the broker's]
+        /// Replication factor [default: the cluster's, which is the number of brokers, up to 3, unless it is configured]
         #[arg(long, short, alias = "replicas")]
         replication_factor: Option<i16>,
         /// Brokers for each partition, preferred leader first; replaces --partitions and --replication-factor

@@ -3,7 +3,7 @@
 use super::partitions::ClusterFacts;
 use super::problem::{HealthProblem, HealthSeverity};
 use super::queries::QUERY_TIMEOUT;
-use client::{Admin, ConfigResource, ErrorCode, TopicMetadata};
+use client::{Admin, BrokerNode, ConfigResource, ErrorCode, QuorumDescription, TopicMetadata};
 use std::collections::BTreeSet;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -29,12 +29,51 @@ const TOPIC_DEFAULT: ReplicationDefault = ReplicationDefault {
 };
 
 /// Reports the replication defaults that exceed the number of brokers to which new replicas can be assigned. That
-/// includes the fenced brokers, but not the cordoned ones. Reports nothing if no broker describes its configs to this
-/// user.
+/// includes the fenced brokers, but not the cordoned ones.
+pub(super) async fn diagnose(
+    admin: &Admin,
+    brokers: &[(BrokerNode, bool)],
+    quorum: Option<&QuorumDescription>,
+    facts: &ClusterFacts,
+    topics: &[TopicMetadata],
+) -> Vec<HealthProblem> {
+    let mut problems = diagnose_brokers(admin, brokers.len(), facts, topics).await;
+
+    let is_reported = problems
+        .iter()
+        .any(|problem| problem.subject == TOPIC_DEFAULT.config);
+    if !is_reported && let Some(quorum) = quorum {
+        problems.extend(diagnose_dedicated_controller(quorum, brokers, facts));
+    }
+    problems
+}
+
+/// Checks the default with which the active controller creates topics, unless it is also one of the `brokers`.
+fn diagnose_dedicated_controller(
+    quorum: &QuorumDescription,
+    brokers: &[(BrokerNode, bool)],
+    facts: &ClusterFacts,
+) -> Option<HealthProblem> {
+    let controller = quorum.leader_id;
+    if brokers.iter().any(|(node, _)| node.id == controller) {
+        return None;
+    }
+
+    let value = quorum.default_replication_factor?.to_string();
+    let problem = TOPIC_DEFAULT.check(Some(&value), brokers.len(), &facts.cordoned)?;
+    Some(HealthProblem {
+        detail: Some(format!(
+            "the value is in the configuration of controller {controller}"
+        )),
+        ..problem
+    })
+}
+
+/// Checks the defaults of the brokers. Reports nothing if no broker describes its configs to this user.
 ///
 /// One broker with a usable value clears a problem, so that a rolling restart that corrects the value can wait for a
 /// healthy cluster after each broker.
-pub(super) async fn diagnose(
+async fn diagnose_brokers(
     admin: &Admin,
     registered_brokers: usize,
     facts: &ClusterFacts,

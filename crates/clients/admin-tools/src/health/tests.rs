@@ -293,6 +293,7 @@ fn broker_that_receives_no_metadata_is_reported() {
             replica(3, 5_000, 5_000),
         ],
         controllers: BTreeMap::new(),
+        default_replication_factor: None,
     };
     let severity = |broker| stale_broker_problem(&quorum, broker).map(|problem| problem.severity);
 

@@ -10,8 +10,8 @@
 //! handled only between requests to the cluster, so that none of them can take effect after this cleanup.
 
 use super::throttle::Throttle;
-use balancer::{ClusterLoad, PlannedReassignment, ReplicaAssignment, Schedule};
-use client::{Admin, ConfigResource, Error, PartitionFailure, PartitionMetadata};
+use balancer::{PlannedReassignment, ReplicaAssignment, Schedule};
+use client::{Admin, Error, PartitionFailure, PartitionMetadata};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::pin::{Pin, pin};
@@ -47,16 +47,11 @@ impl Default for ExecutionOptions {
     }
 }
 
-/// Checks that a plan for `cluster`, which drains broker `drained` if that is set, can be executed now.
+/// Checks that a plan, which drains broker `drained` if that is set, can be executed now.
 ///
 /// # Errors
-/// Fails if another broker is offline, if reassignments are in progress, or if automatic balancing would move
-/// replicas back to the drained broker.
-pub async fn check_plan_can_start(
-    admin: &Admin,
-    cluster: &ClusterLoad,
-    drained: Option<i32>,
-) -> Result<(), Error> {
+/// Fails if another broker is offline, or if reassignments are in progress.
+pub async fn check_plan_can_start(admin: &Admin, drained: Option<i32>) -> Result<(), Error> {
     if let Some(broker) = first_offline_broker(admin, drained).await? {
         return Err(Error::Invalid(format!(
             "cannot execute the plan while broker {broker} is offline: start it; if it is gone permanently, run \
@@ -72,36 +67,7 @@ pub async fn check_plan_can_start(
         ));
     }
 
-    let Some(broker) = drained else {
-        return Ok(());
-    };
-    let is_eligible = cluster
-        .brokers
-        .get(&broker)
-        .is_some_and(|drained| drained.is_eligible);
-    if is_eligible && is_balancer_enabled(admin, broker).await? {
-        return Err(Error::Invalid(format!(
-            "cannot drain broker {broker}, because automatic balancing would move replicas back to it: first run \
-             `thalweg config set --broker {broker} 'cordoned.log.dirs=*'`"
-        )));
-    }
-
     Ok(())
-}
-
-async fn is_balancer_enabled(admin: &Admin, broker: i32) -> Result<bool, Error> {
-    let configs = admin
-        .describe_configs(&ConfigResource::Broker(Some(broker)))
-        .await?;
-
-    let Some(entry) = configs
-        .into_iter()
-        .find(|entry| entry.name == "thalweg.balancer.enable")
-    else {
-        return Ok(false);
-    };
-    let value = entry.value.unwrap_or_default();
-    Ok(value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Executes a plan in throttled batches, and returns when it is complete. Calls `report` with a line of text after

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use channel::Channel;
 use protocol::ApiKey;
-use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
+use protocol::custom_tagged_fields::{DEFAULT_REPLICATION_FACTOR_TAG, UNCLEANABLE_PARTITION_TAG};
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -22,6 +22,7 @@ use protocol::messages::describe_quorum_response::{self, ReplicaState};
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
+use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::Uuid;
@@ -160,6 +161,8 @@ pub struct QuorumDescription {
     pub observers: Vec<QuorumReplica>,
     /// Each controller's endpoints. Reported since Kafka 3.9.
     pub controllers: BTreeMap<i32, Vec<ControllerEndpoint>>,
+    /// The active controller's `default.replication.factor`, if its file sets one. Apache Kafka does not report it.
+    pub default_replication_factor: Option<i16>,
 }
 
 impl Admin {
@@ -512,7 +515,7 @@ impl Admin {
         };
         let request = DescribeQuorumRequest {
             topics: vec![topic_data],
-            ..DescribeQuorumRequest::default()
+            unknown_tags: UnknownTags::single(DEFAULT_REPLICATION_FACTOR_TAG, Vec::new()),
         };
 
         let attempt = async || {
@@ -539,6 +542,11 @@ impl Admin {
                 voters: quorum.current_voters.iter().map(quorum_replica).collect(),
                 observers: quorum.observers.iter().map(quorum_replica).collect(),
                 controllers: response.nodes.iter().map(controller_endpoints).collect(),
+                default_replication_factor: response
+                    .unknown_tags
+                    .get(DEFAULT_REPLICATION_FACTOR_TAG)
+                    .and_then(|value| value.try_into().ok())
+                    .map(i16::from_be_bytes),
             })
         };
 

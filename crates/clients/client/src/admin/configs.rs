@@ -289,6 +289,27 @@ impl Admin {
             .await
     }
 
+    /// Changes the configs of a registered broker through another one, which cannot validate paths and certificates.
+    ///
+    /// # Errors
+    /// Fails if the controller rejects the changes, or with INVALID_REQUEST if an Apache Kafka broker gets the request.
+    pub async fn alter_offline_broker_configs(
+        &self,
+        broker: i32,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<(), Error> {
+        let resource = ConfigResource::Broker(Some(broker));
+        let context = format!("cannot alter the configs of {resource}");
+        let request = incremental_request(&resource, incremental_changes(changes));
+
+        let attempt = async || {
+            let channel = self.client.controller_channel().await?;
+            self.incremental_alter_configs(&channel, &request, &context)
+                .await
+        };
+        self.client.with_retries(&context, attempt).await
+    }
+
     /// Checks that [`Admin::alter_configs`] would succeed for a topic, without changing anything.
     ///
     /// # Errors

@@ -89,6 +89,35 @@ impl Admin {
         self.client.with_retries(&context, attempt).await
     }
 
+    /// Creates a topic that is derived from a topic with `source_factor` replicas. Unless `topic` has a replication
+    /// factor, it gets the cluster's default or `source_factor`, whichever is higher.
+    ///
+    /// # Errors
+    /// Fails if the broker rejects the request.
+    pub async fn create_derived_topic(
+        &self,
+        topic: &NewTopic,
+        source_factor: Option<i16>,
+    ) -> Result<CreatedTopic, Error> {
+        let mut topic = topic.clone();
+
+        // Where the default suffices, the request must not name it: only then does the controller add the matching
+        // `min.insync.replicas`.
+        if topic.replication_factor.is_none()
+            && let Some(source_factor) = source_factor
+        {
+            let is_default_enough = match self.create_topic(&topic, true).await {
+                Ok(planned) => planned.replication_factor >= source_factor,
+                Err(error @ Error::Deadline { .. }) => return Err(error),
+                // The default may be the cause. Any other cause makes the creation fail too.
+                Err(_) => false,
+            };
+            topic.replication_factor = (!is_default_enough).then_some(source_factor);
+        }
+
+        self.create_topic(&topic, false).await
+    }
+
     /// Deletes a topic.
     ///
     /// # Errors

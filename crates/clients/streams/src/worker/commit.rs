@@ -300,8 +300,15 @@ impl Worker {
 
         let options = &self.shared.options;
         let configs = &options.dead_letters.topic_configs;
-        let created =
-            topics::ensure_single_partition_topic(&self.client, name, configs, options).await;
+        let source_factor = self.shared.source_factor;
+        let created = topics::ensure_single_partition_topic(
+            &self.client,
+            name,
+            configs,
+            options,
+            source_factor,
+        )
+        .await;
         let exists = match created {
             Ok(()) => true,
             Err(error) if options.dead_letters.is_topic_optional && !error.is_recoverable() => {

@@ -63,7 +63,14 @@ async fn serve_until_error(
     client: &Client,
 ) -> Result<Infallible, Error> {
     let topic = query_topic_name(&shared.application);
-    topics::ensure_single_partition_topic(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
+    topics::ensure_single_partition_topic(
+        client,
+        &topic,
+        &TOPIC_CONFIGS,
+        &shared.options,
+        shared.source_factor,
+    )
+    .await?;
 
     let producer_options = ProducerOptions {
         linger: Duration::ZERO,

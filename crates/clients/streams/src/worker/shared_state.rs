@@ -26,6 +26,8 @@ pub(crate) struct SharedAppState {
     pub(crate) topology: Arc<Topology>,
     pub(crate) resolved_topology: ResolvedTopology,
     pub(crate) options: StreamsOptions,
+    /// The highest replication factor among the source topics.
+    pub(crate) source_factor: Option<i16>,
     pub(crate) stores: Arc<StoreManager>,
     pub(crate) global_tables: GlobalTables,
     /// The application's internal topics by name, each with an ID that changes when its records are replaced.

@@ -154,6 +154,7 @@ impl SharedAppState {
                 topology: &self.topology,
                 resolved_topology: &self.resolved_topology,
                 options: &self.options,
+                source_factor: self.source_factor,
             }
             .describe_topology(),
             rebalance_timeout: REBALANCE_TIMEOUT,
@@ -167,6 +168,7 @@ struct TopologyDescriber<'a> {
     topology: &'a Topology,
     resolved_topology: &'a ResolvedTopology,
     options: &'a StreamsOptions,
+    source_factor: Option<i16>,
 }
 
 impl TopologyDescriber<'_> {
@@ -259,7 +261,11 @@ impl TopologyDescriber<'_> {
         wire::TopicInfo {
             name,
             partitions: if is_fixed { internal.partitions } else { 0 },
-            replication_factor: self.options.replication_factor.unwrap_or(-1),
+            replication_factor: self
+                .options
+                .replication_factor
+                .or(self.source_factor)
+                .unwrap_or(-1),
             topic_configs,
             ..wire::TopicInfo::default()
         }
@@ -306,6 +312,7 @@ mod tests {
             topology: &topology,
             resolved_topology: &layout,
             options: &StreamsOptions::default(),
+            source_factor: None,
         }
         .describe_topology();
         let [_, counts] = &described.subtopologies[..] else {
@@ -334,6 +341,7 @@ mod tests {
             topology: &topology,
             resolved_topology: &layout,
             options: &StreamsOptions::default(),
+            source_factor: None,
         }
         .describe_topology();
         let [join, select] = &described.subtopologies[..] else {

@@ -139,7 +139,8 @@ impl ControllerFixture {
 
 #[test]
 fn new_topics_must_satisfy_every_limit() {
-    let mut rig = ControllerFixture::with_static_configs(4, POLICY);
+    let file = [POLICY, &[("default.replication.factor", "1")]].concat();
+    let mut rig = ControllerFixture::with_static_configs(4, &file);
     let assignment = |partition_index, ids: &[i32]| CreatableReplicaAssignment {
         partition_index,
         broker_ids: ids.to_vec(),

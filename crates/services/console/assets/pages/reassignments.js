@@ -169,7 +169,7 @@ export function openPlanDialog(page, drain) {
     wide: true,
     fields: () => [
       h("p", null, drain === undefined ? "Spreads replicas and leaders evenly across brokers and racks."
-        : "Moves all replicas of this broker to other brokers.",
+        : "Moves all replicas of this broker to other brokers, and sets its cordoned.log.dirs so that it gets no new ones.",
         " You see the plan before anything moves."),
       throttleField(),
     ],
@@ -177,7 +177,7 @@ export function openPlanDialog(page, drain) {
       plan = await get("/api/cluster/plan", { drain });
       return plan.moves.length ? planReview(plan) : callout("good", "No reassignments are needed.");
     },
-    submit: async ({ throttle }) => plan.moves.length > 0 && execute(page, plan.moves, { throttle, drain }),
+    submit: async ({ throttle }) => (plan.moves.length > 0 || drain !== undefined) && execute(page, plan.moves, { throttle, drain }),
   });
 }
 

@@ -2,12 +2,15 @@
 
 use crate::api::forwarding::forward_with_retry;
 use crate::request::caller::Caller;
+use config::NodeConfig;
 use network::Reply;
 use node_context::{NodeContext, NodeEndpoint};
+use protocol::custom_tagged_fields::DEFAULT_REPLICATION_FACTOR_TAG;
 use protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
+use protocol::wire::UnknownTags;
 use raft_runtime::{METADATA_TOPIC, QuorumStatus, ReplicaStatus};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,7 +36,11 @@ pub(crate) fn handle(
 
     let status = context.quorum.status();
     if status.leader == context.node_id {
-        return caller.reply_now(&describe(context, caller.version(), &status));
+        let response = DescribeQuorumResponse {
+            unknown_tags: requested_defaults(&context.config, &request),
+            ..describe(context, caller.version(), &status)
+        };
+        return caller.reply_now(&response);
     }
 
     let context = Arc::clone(context);
@@ -51,6 +58,21 @@ pub(crate) fn handle(
         .await;
         caller.encode_delayed_result(&request, result)
     }))
+}
+
+/// Returns this controller's configured `default.replication.factor`, if the request asks for it. Clients have no other
+/// way to read it from a dedicated controller.
+fn requested_defaults(config: &NodeConfig, request: &DescribeQuorumRequest<'_>) -> UnknownTags {
+    let is_requested = request
+        .unknown_tags
+        .get(DEFAULT_REPLICATION_FACTOR_TAG)
+        .is_some();
+    if !is_requested || !config.set.contains_key("default.replication.factor") {
+        return UnknownTags::default();
+    }
+
+    let factor = config.default_replication_factor.to_be_bytes();
+    UnknownTags::single(DEFAULT_REPLICATION_FACTOR_TAG, factor.to_vec())
 }
 
 /// Describes the quorum of the metadata partition, as its leader sees it.

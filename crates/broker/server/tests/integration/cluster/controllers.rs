@@ -247,14 +247,14 @@ async fn unregister_controller(client: &Client, controller_id: i32) -> i16 {
 }
 
 /// As in Apache Kafka 4.4.0, an auto-created topic uses the defaults of the broker that received the request.
-/// Regression test: such topics got the controller's defaults instead, and therefore only one replica.
+/// Regression test: such topics got the controller's defaults instead.
 #[tokio::test]
 async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
     let mut cluster =
         Cluster::start_with_quorum("broker-defaults", 3, QuorumLayout::DedicatedController, &[]);
     cluster.wait_ready().await;
     cluster.stop(2).await;
-    cluster.add_configs(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
+    cluster.add_configs(&[("num.partitions", "4"), ("default.replication.factor", "1")]);
     cluster.start_node(2);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::cluster::connect_client(&cluster).await);
@@ -266,7 +266,7 @@ async fn auto_created_topic_uses_defaults_of_the_receiving_broker() {
             .is_ok_and(|all| all.brokers.len() == 2)
     })
     .await;
-    for (node, name, expected) in [(2, "set", (4, 2)), (3, "unset", (1, 1))] {
+    for (node, name, expected) in [(2, "set", (4, 1)), (3, "unset", (1, 2))] {
         let topics = Some(vec![MetadataRequestTopic {
             name: Some(name.into()),
             ..Default::default()

@@ -48,7 +48,7 @@ pub(super) async fn balance_or_drain(
     args: &ExecutionArgs,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let cluster = admin_tools::plan::cluster_load(admin).await?;
+    let mut cluster = admin_tools::plan::cluster_load(admin).await?;
 
     // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before its
     // replicas are moved.
@@ -58,7 +58,18 @@ pub(super) async fn balance_or_drain(
         names::check_brokers_exist(&admin.describe_cluster().await?, &[node])?;
     }
     if args.execute {
-        admin_tools::plan::check_plan_can_start(admin, &cluster, drained).await?;
+        admin_tools::plan::check_plan_can_start(admin, drained).await?;
+    }
+
+    if args.execute
+        && let Some(node) = drained
+    {
+        // An impossible drain must not leave a cordon behind.
+        plan_drain(&cluster, node).map_err(Failure::msg)?;
+
+        let cordon = admin_tools::plan::cordon_for_drain(admin, node).await?;
+        print_status(&cordon.to_string());
+        cluster = admin_tools::plan::cluster_load(admin).await?;
     }
 
     warn_about_brokers(&cluster, drained);
@@ -95,7 +106,12 @@ fn warn_about_brokers(cluster: &ClusterLoad, drained: Option<i32>) {
             continue;
         }
 
-        if !broker.is_eligible {
+        if !broker.is_eligible && !broker.log_dirs.is_empty() {
+            eprintln!(
+                "thalweg: the plan skips broker {id}: it is cordoned; to use it again, run \
+                 `thalweg config set --broker {id} --unset cordoned.log.dirs`"
+            );
+        } else if !broker.is_eligible {
             eprintln!(
                 "thalweg: the plan skips broker {id}: it is offline, or has no usable log directory"
             );

@@ -365,7 +365,7 @@ async fn move_replicas_off(
         return Ok(());
     }
 
-    admin_tools::plan::check_plan_can_start(admin, &cluster, Some(broker)).await?;
+    admin_tools::plan::check_plan_can_start(admin, Some(broker)).await?;
     print_line(format_args!(
         "moving {} replicas off broker {broker}",
         moves.len()

@@ -76,7 +76,7 @@ impl ControllerFixture {
             .into_iter()
             .find_map(|(_, event)| match event {
                 RecoveryEvent::Blocked(blocker) => Some(blocker),
-                RecoveryEvent::Elected { .. } => None,
+                RecoveryEvent::Elected { .. } | RecoveryEvent::ElectedWithoutReport(_) => None,
             });
         (partition(self).leader.0, blocker)
     }
@@ -286,6 +286,40 @@ fn kafka_broker_is_elected_if_it_is_the_only_witness() {
     restart(&mut rig, 2, -1);
     rig.serve(1, (Incomplete, &[], 0));
     assert_eq!(rig.recover(0).0, 2);
+}
+
+/// Regression test: the event claimed that the leader had the most complete log.
+#[test]
+fn election_of_an_unknown_log_is_reported_as_such() {
+    let mut rig = stopped();
+    rig.register_thalweg(1, false);
+    restart(&mut rig, 2, -1);
+    rig.serve(1, (Incomplete, &[], 0));
+
+    let events = rig.controller.recover_partitions(MonotonicTime(0)).response;
+    assert_eq!(events[0].1, RecoveryEvent::ElectedWithoutReport(NodeId(2)));
+}
+
+/// Regression test: the minimum of any topic, including a new one, cleared the witnesses of all partitions.
+#[test]
+fn witnesses_are_forgotten_only_if_their_own_minimum_changes() {
+    let mut rig = crashed();
+    let key = (
+        rig.controller.image().topics().by_name("t").unwrap().id(),
+        0,
+    );
+    assert!(rig.controller.recovery.is_witness(key, NodeId(2)));
+
+    rig.serve(3, intact(0));
+    assert_eq!(
+        rig.create(crate::tests::creatable_topic("other", 1, 1)).0,
+        ErrorCode::None
+    );
+    assert_eq!(super::alter_min_isr(&mut rig, 2, "other", "3"), 0);
+    assert!(rig.controller.recovery.is_witness(key, NodeId(2)));
+
+    assert_eq!(super::alter_min_isr(&mut rig, 2, "t", "1"), 0);
+    assert!(!rig.controller.recovery.is_witness(key, NodeId(2)));
 }
 
 #[test]

@@ -78,6 +78,11 @@ final class Cluster {
             properties.putIfAbsent("share.coordinator.state.topic.min.isr", "1");
         }
 
+        // The tests expect Kafka's default. Without a value, Thalweg chooses the factor from the number of brokers.
+        if (properties.getOrDefault("process.roles", "").contains("controller")) {
+            properties.putIfAbsent("default.replication.factor", "1");
+        }
+
         Node node = new Node(test, properties, formatOptions);
         Node replaced = nodes.put(nodeId, node);
         if (replaced != null) {
