@@ -5,6 +5,7 @@
 //! [`MirrorCoordinator::stored`] before it sends the next directives, commits group offsets or advances a cutover.
 
 mod cutover;
+mod failover_offsets;
 mod groups;
 mod links;
 pub(crate) mod pending_sample;
@@ -278,6 +279,10 @@ impl MirrorCoordinator {
 
         self.record_source_offsets(&sample);
         self.stored.source_contact_time = Some(sample.time);
+        self.stored.is_last_sample_inconsistent = !sample.is_consistent;
+        if state.is_fetching() {
+            self.stored.fetching_contact_time = Some(sample.time);
+        }
         self.stored.missing_input_note = None;
         self.set_source_groups(&sample);
         self.link_sampled_transactions(&sample);
@@ -285,8 +290,7 @@ impl MirrorCoordinator {
         if state != MirrorState::Paused {
             // The recovery point expires because it holds back compaction and tiering. While no partition with
             // transactions grows, it does not age, so that an idle mirror keeps it.
-            let holds_back_records = self.has_new_transactional_records || !self.has_transactions();
-            if holds_back_records {
+            if self.has_new_transactional_records {
                 self.age_recovery_point(self.sample_interval_ms);
             }
             self.add_pending_sample(&sample);
@@ -440,7 +444,15 @@ impl MirrorCoordinator {
         partition: &StoredPartition,
         mirror_has_transactions: bool,
     ) -> Option<i64> {
-        if !mirror_has_transactions {
+        // An application deletes its repartition records as soon as it has committed them, so a group that returns to
+        // the recovery point would miss them even without transactions.
+        let keeps_processed_input = config::is_repartition_topic(&name.topic)
+            && self
+                .stored
+                .source_contact_time
+                .is_some_and(|time| self.has_recent_recovery_point(time));
+
+        if !mirror_has_transactions && !keeps_processed_input {
             partition.source_start
         } else if self.stored.recovery_point.is_some() {
             partition.recovery.as_ref()?.source_start

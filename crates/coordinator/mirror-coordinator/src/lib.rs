@@ -6,6 +6,7 @@ mod acls;
 mod as_pairs;
 mod atomic_cut;
 mod coordinator;
+mod earlier_offsets;
 mod offset_origins;
 mod offsets;
 mod origins;

@@ -1,5 +1,6 @@
 //! The progress of a mirror that must survive the loss of both its coordinator and its source.
 
+use crate::earlier_offsets::EarlierOffsets;
 use crate::offset_origins::OffsetOrigins;
 use crate::offsets::{GroupOffset, Groups};
 use crate::origins::CopiedState;
@@ -77,6 +78,12 @@ pub struct StoredMirror {
     #[serde(default)]
     pub(crate) plain_groups: BTreeSet<String>,
     pub(crate) source_contact_time: Option<i64>,
+    /// The last contact at which the leaders were fetching, so that the recovery point should have advanced.
+    #[serde(default)]
+    pub(crate) fetching_contact_time: Option<i64>,
+    /// Whether the sample of the last contact may lack records that the source had when `groups` was read.
+    #[serde(default)]
+    pub(crate) is_last_sample_inconsistent: bool,
     pub(crate) recovery_point: Option<RecoveryPoint>,
     /// The latest offsets of the source's groups.
     pub groups: Groups,
@@ -103,6 +110,7 @@ impl StoredMirror {
     pub fn without_times(&self) -> StoredMirror {
         let mut copy = StoredMirror {
             source_contact_time: None,
+            fetching_contact_time: None,
             ..self.clone()
         };
 
@@ -160,8 +168,9 @@ pub(crate) struct PartitionCutover {
     pub(crate) commits: Vec<i64>,
     /// The offsets that match the rollback, by group ID. Any other group reads the partition again.
     pub(crate) group_offsets: BTreeMap<String, GroupOffset>,
-    /// Whether any partition of the same cutover can roll back.
-    pub(crate) has_transactions: bool,
+    /// Whether groups get `group_offsets` instead of their latest ones, because output may be missing or rolled back.
+    #[serde(rename = "has_transactions")]
+    pub(crate) rewinds_groups: bool,
 }
 
 /// A state of all partitions in which every transaction is either complete or invisible.
@@ -177,6 +186,9 @@ pub(crate) struct RecoveryPoint {
     /// Whether the source was itself a mirror, and so may have had only a part of a transaction.
     #[serde(default)]
     pub(crate) is_from_mirror: bool,
+    /// Empty unless a partition without transactions had not reached this point when it was set.
+    #[serde(default)]
+    pub(crate) earlier_offsets: EarlierOffsets,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 //! A cutover applies to the mirror's selection, or to all its topics. These are its *selected* partitions.
 
 use super::MirrorCoordinator;
+use super::failover_offsets::FailoverOffsets;
 use super::source_activity::{is_recent, is_selected};
 use crate::offsets::{GroupOffset, GroupOffsets, Groups};
 use crate::sample::SourceSample;
@@ -16,7 +17,8 @@ use protocol::mirror::{
 use std::collections::BTreeMap;
 use types::TopicPartition;
 
-/// The most that the recovery point of a default failover may be older than the newest mirrored record.
+/// The most that the recovery point of a default failover may be older than the newest mirrored record, or than the
+/// last attempt to advance it.
 const MAX_DEFAULT_ROLLBACK_MS: i64 = 5_000;
 
 /// The number of groups that a warning names.
@@ -243,7 +245,14 @@ impl MirrorCoordinator {
         }
 
         if !self.has_transactions() {
-            return None;
+            return self.lacks_safe_offsets(|_| true).then(|| {
+                format!(
+                    "the mirror has no recovery point{}. Choose --transactions keep-all, with which groups skip the \
+                     input whose output is missing, or discard-all, with which they read all their input again (not \
+                     for tiered topics)",
+                    self.stall_clause()
+                )
+            });
         }
 
         let Some(point) = &self.stored.recovery_point else {
@@ -261,9 +270,23 @@ impl MirrorCoordinator {
 
         let reason = self.rollback_risk(point)?;
         Some(format!(
-            "{reason}. Choose --transactions keep-all, which removes nothing but may leave transactions incomplete, or \
-             recovery-point, which removes the transactions that were mirrored after that point"
+            "{reason}. Choose --transactions keep-all, which removes nothing but may leave transactions incomplete and \
+             make groups skip input, or recovery-point, which removes the transactions that were mirrored after that \
+             point"
         ))
+    }
+
+    /// Returns whether a group reads an included topic, and none of its offsets is known to skip nothing.
+    fn lacks_safe_offsets(&self, is_included: impl Fn(&str) -> bool) -> bool {
+        let mut inputs = self
+            .stored
+            .groups
+            .values()
+            .flat_map(|group| group.offsets.keys());
+
+        self.stored.recovery_point.is_none()
+            && inputs.any(|name| is_included(&name.topic))
+            && !self.keeps_all_output()
     }
 
     /// Returns why a rollback to `point` is too uncertain or too large to be the default, if it is.
@@ -280,11 +303,11 @@ impl MirrorCoordinator {
             return Some(reason.to_owned());
         };
         if span_ms <= MAX_DEFAULT_ROLLBACK_MS {
-            return None;
+            return self.ambiguous_group_reason();
         }
 
         Some(format!(
-            "the recovery point is {:.1} s older than the newest mirrored record{}",
+            "the recovery point is {:.1} s behind, and a rollback would remove later transactions{}",
             span_ms as f64 / 1_000.0,
             self.stall_clause()
         ))
@@ -297,8 +320,12 @@ impl MirrorCoordinator {
         }
     }
 
-    /// Returns the time from the recovery point to the newest record that a rollback may remove, if it is known.
+    /// Returns how far the recovery point is behind the records that a rollback may remove, if that is known.
+    ///
+    /// The time for which the point has been stuck counts too. However quickly those records arrived, they are then not
+    /// the source's last moments, but have long been visible on both clusters.
     fn rollback_span_ms(&self, point: &RecoveryPoint) -> Option<i64> {
+        let last_attempt_time = self.stored.fetching_contact_time.unwrap_or(point.time);
         let mut span_ms = 0;
 
         for (name, partition) in &self.stored.partitions {
@@ -315,7 +342,8 @@ impl MirrorCoordinator {
                 .as_ref()
                 .map_or(0, |recovery| recovery.offset);
             if partition.mirrored_end > rollback_offset {
-                span_ms = span_ms.max(partition.last_append_time? - point.time);
+                let time = partition.last_append_time?.max(last_attempt_time);
+                span_ms = span_ms.max(time - point.time);
             }
         }
 
@@ -349,7 +377,8 @@ impl MirrorCoordinator {
     pub fn failover_blockers(&self, mirror: &Mirror) -> Vec<String> {
         let mut blockers = self.split_refusals(mirror);
 
-        if self.selects_transactions(mirror) {
+        let lacks_offsets = self.lacks_safe_offsets(|topic| is_selected(mirror, topic));
+        if lacks_offsets || self.selects_transactions(mirror) {
             blockers.extend(self.failover_refusal(mirror.cutover));
         }
         if !blockers.is_empty() {
@@ -381,14 +410,19 @@ impl MirrorCoordinator {
 
         if mirror.cutover == CutoverKind::Promotion {
             self.warn_of_active_groups(mirror);
-        } else if has_transactions && mirror.cutover.uses_recovery_point() {
-            self.warn_of_plain_groups(mirror);
-            self.record_recovery_point_of_selection(mirror);
+        } else if mirror.cutover.uses_recovery_point() {
+            self.report_repeating_groups(mirror, has_transactions);
+            if has_transactions {
+                self.record_recovery_point_of_selection(mirror);
+            }
         }
     }
 
     /// Stores the cutover of each selected partition. `has_transactions` says whether any of them has transactions.
     fn set_selected_cutovers(&mut self, mirror: &Mirror, has_transactions: bool) {
+        let offsets = self.failover_offsets();
+        let rewinds_groups = has_transactions || !self.keeps_all_output();
+
         let mut cutovers = Vec::new();
         for (name, partition) in self.selected(mirror) {
             let cutover = match mirror.cutover {
@@ -397,9 +431,9 @@ impl MirrorCoordinator {
                     offset: partition.mirrored_end,
                     commits: Vec::new(),
                     group_offsets: offsets_in(&self.stored.groups, name),
-                    has_transactions,
+                    rewinds_groups: has_transactions,
                 },
-                kind => self.rollback_of(name, partition, kind, has_transactions),
+                kind => rollback_of(name, partition, kind, &offsets, rewinds_groups),
             };
             cutovers.push((name.clone(), cutover));
         }
@@ -414,30 +448,30 @@ impl MirrorCoordinator {
         }
     }
 
-    /// Names the groups that keep offsets from after the recovery point. Their offsets were in no transaction, but
-    /// their application may still have written records that the rollback removes.
-    fn warn_of_plain_groups(&mut self, mirror: &Mirror) {
-        let Some(point) = &self.stored.recovery_point else {
-            return;
-        };
-        let removes_records = self
-            .selected(mirror)
-            .any(|(name, partition)| self.has_later_commits(name, partition));
+    /// Names the groups that return to earlier offsets although they commit in no transaction.
+    fn report_repeating_groups(&mut self, mirror: &Mirror, has_transactions: bool) {
+        let mut repeating = Vec::new();
+        for (id, group) in &self.stored.groups {
+            let is_plain = !has_transactions || self.stored.plain_groups.contains(id);
+            let is_rewound = |(name, latest): (&TopicPartition, &GroupOffset)| {
+                let partition = self.stored.partitions.get(name);
+                let cutover = partition.and_then(|partition| partition.cutover.as_ref());
 
-        let mut advanced = Vec::new();
-        for id in &self.stored.plain_groups {
-            if self.stored.groups.get(id) != point.groups.get(id) {
-                advanced.push(id.as_str());
+                is_selected(mirror, &name.topic)
+                    && cutover.is_some_and(|cutover| cutover.group_offsets.get(id) != Some(latest))
+            };
+
+            if is_plain && group.offsets.iter().any(is_rewound) {
+                repeating.push(id.as_str());
             }
         }
-        if !removes_records || advanced.is_empty() {
+        if repeating.is_empty() {
             return;
         }
 
-        let names = name_groups(&advanced);
+        let names = name_groups(&repeating);
         self.stored.cutover_notes.insert(format!(
-            "these groups commit without transactions and keep their latest offsets: {names}. Reset any whose \
-             application writes to a partition that was rolled back"
+            "these groups repeat some input, because records that they have written may be missing: {names}"
         ));
     }
 
@@ -486,13 +520,14 @@ impl MirrorCoordinator {
     /// before the cutover advanced, or an earlier version of Thalweg has advanced it.
     pub(super) fn plan_unplanned_partitions(&mut self, mirror: &Mirror) {
         let has_transactions = self.has_transactions();
+        let offsets = self.failover_offsets();
 
         let mut cutovers = Vec::new();
         for (name, partition) in self.stored.partitions.iter().chain(&self.stored.departed) {
             let topic = &*name.topic;
             if partition.cutover.is_none() && mirror.state_of(topic) == MirrorState::Stopping {
                 let kind = mirror.cutover_of(topic);
-                let cutover = self.rollback_of(name, partition, kind, has_transactions);
+                let cutover = rollback_of(name, partition, kind, &offsets, has_transactions);
                 cutovers.push((name.clone(), cutover));
             }
         }
@@ -508,38 +543,6 @@ impl MirrorCoordinator {
             };
             partition.cutover = Some(cutover);
         }
-    }
-
-    /// Returns where a failover of this `kind` ends a partition.
-    fn rollback_of(
-        &self,
-        name: &TopicPartition,
-        partition: &StoredPartition,
-        kind: CutoverKind,
-        has_transactions: bool,
-    ) -> PartitionCutover {
-        let mut cutover = PartitionCutover {
-            has_transactions,
-            ..PartitionCutover::default()
-        };
-        if kind == CutoverKind::DiscardAll {
-            // With offset 0 and no group offsets, the log is truncated at its first commit marker, and every group
-            // reads the partition again.
-            return cutover;
-        }
-
-        if let Some(recovery) = &partition.recovery {
-            cutover.offset = recovery.offset;
-            cutover.commits.clone_from(&recovery.commits);
-        }
-
-        for id in self.stored.groups.keys() {
-            if let Some(offset) = self.offset_at_recovery_point(id, name) {
-                cutover.group_offsets.insert(id.clone(), offset.clone());
-            }
-        }
-
-        cutover
     }
 
     /// Returns the change that makes a topic writable.
@@ -591,6 +594,32 @@ impl MirrorCoordinator {
             }),
         }
     }
+}
+
+/// Returns where a failover of this `kind` ends a partition.
+fn rollback_of(
+    name: &TopicPartition,
+    partition: &StoredPartition,
+    kind: CutoverKind,
+    offsets: &FailoverOffsets<'_>,
+    rewinds_groups: bool,
+) -> PartitionCutover {
+    let mut cutover = PartitionCutover {
+        rewinds_groups,
+        ..PartitionCutover::default()
+    };
+    if kind == CutoverKind::DiscardAll {
+        // With offset 0 and no group offsets, the log is truncated at its first commit marker, and every group reads
+        // the partition again.
+        return cutover;
+    }
+
+    if let Some(recovery) = &partition.recovery {
+        cutover.offset = recovery.offset;
+        cutover.commits.clone_from(&recovery.commits);
+    }
+    cutover.group_offsets = offsets.of_partition(name);
+    cutover
 }
 
 /// Lists the first [`MAX_NAMED_GROUPS`] groups, and counts the others.

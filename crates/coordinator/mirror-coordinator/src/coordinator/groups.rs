@@ -71,11 +71,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns the latest offset of a group that includes no transaction after the recovery point.
-    pub(super) fn offset_at_recovery_point(
-        &self,
-        group: &str,
-        name: &TopicPartition,
-    ) -> Option<&GroupOffset> {
+    fn offset_at_recovery_point(&self, group: &str, name: &TopicPartition) -> Option<&GroupOffset> {
         let groups = if self.stored.plain_groups.contains(group) {
             &self.stored.groups
         } else {
@@ -106,15 +102,19 @@ impl MirrorCoordinator {
         };
         let keeps_all = mirror.cutover_of(&name.topic) == CutoverKind::KeepAll;
 
-        let rolls_back = !keeps_all && (cutover.has_transactions || has_late_transactions);
-        if !rolls_back {
-            return self.stored.groups.get(group)?.offsets.get(name).cloned();
+        let latest = self.stored.groups.get(group)?.offsets.get(name)?;
+        let is_rewound = !keeps_all && (cutover.rewinds_groups || has_late_transactions);
+        if !is_rewound {
+            return Some(latest.clone());
         }
 
+        let log_start = GroupOffset::at(leader.log_start_offset);
         match cutover.group_offsets.get(group) {
+            // A consumer would reset an offset below the log start, by default to the end.
+            Some(offset) if offset.offset < log_start.offset.min(latest.offset) => Some(log_start),
             Some(offset) => Some(offset.clone()),
-            // The failover removes all of this group's output, so it must read its input again.
-            None => Some(GroupOffset::at(leader.log_start_offset)),
+            // The failover may lose all of this group's output, so it must read its input again.
+            None => Some(log_start),
         }
     }
 

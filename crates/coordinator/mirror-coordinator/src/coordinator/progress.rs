@@ -63,6 +63,9 @@ impl MirrorCoordinator {
         if mirror.state.is_fetching() {
             notes.extend(self.stale_recovery_point_reason());
         }
+        if matches!(mirror.state, MirrorState::Mirroring | MirrorState::Paused) {
+            notes.extend(self.old_offsets_note());
+        }
         notes.extend(self.stored.missing_input_note.clone());
         notes.extend(self.stored.cutover_notes.iter().cloned());
         notes.extend(self.missing_start_notes(read_only));

@@ -2,6 +2,7 @@
 
 use super::MirrorCoordinator;
 use super::pending_sample::{Cut, NoCut, PendingSample};
+use crate::earlier_offsets::{EarlierOffsets, GroupSnapshot};
 use crate::sample::SourceSample;
 use crate::stored::RecoveryPoint;
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
@@ -19,7 +20,7 @@ const MAX_EXACT_POINT_AGE_MS: i64 = 2_000;
 /// How long after a partition's first transaction other partitions are expected to get theirs.
 const SPREADING_TRANSACTIONS_MS: i64 = 60_000;
 /// The age from which users are told why the recovery point does not advance.
-const STALE_AFTER_MS: i64 = 10_000;
+pub(super) const STALE_AFTER_MS: i64 = 10_000;
 
 impl MirrorCoordinator {
     /// Returns whether the source still knows every producer that has written since the recovery point.
@@ -161,6 +162,13 @@ impl MirrorCoordinator {
 
     /// Moves the recovery point to the latest pending sample that all partitions have reached and that proves a cut.
     pub(super) fn advance_recovery_point(&mut self) {
+        if let Some(point) = &mut self.stored.recovery_point {
+            let partitions = &self.stored.partitions;
+            point
+                .earlier_offsets
+                .advance(|name| Some(partitions.get(name)?.mirrored_end));
+        }
+
         for mut pending in std::mem::take(&mut self.pending) {
             if let Err(reason) = self.collect_fragments(&mut pending) {
                 self.undecided = Some(reason);
@@ -233,9 +241,13 @@ impl MirrorCoordinator {
             return;
         }
 
+        let mut earlier_offsets = self.retire_recovery_point();
         for (name, partition) in &mut self.stored.partitions {
             partition.recovery =
                 pending.partition_recovery_point(name, partition.mirrored_end, &mut cut);
+        }
+        if self.ends_missing_at_point().is_empty() {
+            earlier_offsets = EarlierOffsets::default();
         }
 
         let SourceSample {
@@ -250,7 +262,23 @@ impl MirrorCoordinator {
             groups,
             has_exact_groups: cut.has_exact_groups,
             is_from_mirror,
+            earlier_offsets,
         });
+    }
+
+    /// Removes the recovery point, and returns the group offsets that its successor may have to fall back to.
+    fn retire_recovery_point(&mut self) -> EarlierOffsets {
+        let Some(point) = self.stored.recovery_point.take() else {
+            return EarlierOffsets::default();
+        };
+
+        let snapshot = GroupSnapshot {
+            time: point.time,
+            groups: point.groups,
+        };
+        let mut earlier_offsets = point.earlier_offsets;
+        earlier_offsets.add(snapshot, self.ends_missing_at_point());
+        earlier_offsets
     }
 
     /// Returns a warning if a mirror with transactions has had no new recovery point for some time.

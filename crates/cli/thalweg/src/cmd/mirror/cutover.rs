@@ -25,7 +25,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TransactionPolicy {
-    /// Roll back to the recovery point if it is at most 5 s older than the newest record; otherwise change nothing
+    /// Roll back to the recovery point if it is at most 5 s behind the source; otherwise change nothing
     RecentRecoveryPoint,
     /// Roll back to the last point at which every transaction was complete, however much that removes
     RecoveryPoint,

@@ -1,5 +1,7 @@
 //! Tests which partitions and groups a cutover affects. Each topic has one partition.
 
+mod lost_output;
+
 use super::{commit, cutting_over, cycle, mirror};
 use crate::stored::StoredPartition;
 use crate::{
@@ -114,7 +116,7 @@ fn input_offset(coordinator: &MirrorCoordinator, mirror: &Mirror, group: &str) -
 }
 
 #[test]
-fn rollback_leaves_out_schemas_and_groups_without_transactions() {
+fn rollback_leaves_out_schemas_and_rewinds_groups_without_transactions() {
     let coordinator = &mut started();
     let mut reports = leaders([20; 4]);
     reports[SCHEMAS].transactions.push(commit(1, 15));
@@ -137,31 +139,33 @@ fn rollback_leaves_out_schemas_and_groups_without_transactions() {
     let schemas = coordinator.directives(&mirror).next().unwrap();
     assert!(!schemas.cutover.unwrap().roll_back);
     assert_eq!(input_offset(coordinator, &mirror, "app"), 10);
-    assert_eq!(input_offset(coordinator, &mirror, "reader"), 20);
+    assert_eq!(input_offset(coordinator, &mirror, "reader"), 10);
 
     let note = coordinator.stored.cutover_notes.first().unwrap();
-    assert!(
-        note.contains("keep their latest offsets: reader."),
-        "{note}"
-    );
+    assert!(note.ends_with("may be missing: reader"), "{note}");
 }
 
 #[test]
 fn group_is_rolled_back_unless_the_source_proves_that_it_has_no_transactions() {
-    let doubts: [fn(&mut SourceSample); 3] = [
-        |sample| sample.offset_producers.clear(),
-        |sample| sample.is_from_mirror = true,
-        |sample| sample.time = 4_000_000,
+    type AddDoubt = fn(&mut SourceSample);
+    let cases: [(AddDoubt, i64); 4] = [
+        (|_| {}, 20),
+        (|sample| sample.offset_producers.clear(), 10),
+        (|sample| sample.is_from_mirror = true, 10),
+        (|sample| sample.time = 4_000_000, 10),
     ];
 
-    for add_doubt in doubts {
+    for (add_doubt, expected) in cases {
         let coordinator = &mut started();
-        let mut sample = inconsistent(1_000, [10, 10, 10, 20]);
-        sample.iter_mut().for_each(add_doubt);
-        cycle(coordinator, sample, leaders([10, 10, 10, 20]));
+        let mut sample = sample(1_000, [10, 10, 10, 20]);
+        add_doubt(&mut sample);
+
+        // A paused mirror keeps its recovery point, even if it has all records.
+        coordinator.on_sample(MirrorState::Paused, Some(sample));
+        coordinator.on_leaders(MirrorState::Paused, leaders([10, 10, 10, 20]));
 
         let mirror = stop(coordinator, CutoverKind::RecoveryPoint, [10, 10, 10, 20]);
-        assert_eq!(input_offset(coordinator, &mirror, "reader"), 10);
+        assert_eq!(input_offset(coordinator, &mirror, "reader"), expected);
     }
 }
 
