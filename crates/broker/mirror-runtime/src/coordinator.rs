@@ -168,13 +168,19 @@ impl MirrorTask {
     ) -> Result<Self, MirrorError> {
         stored.copied.source_cluster_id = Some(mirror.source_cluster_id.clone());
 
+        // After a drill, the source has been in charge all along, and this cluster knows which ACLs came from it.
+        let config = parse_settings(&mirror)?;
+        if config.is_failback && !config.discards_cutover && !stored.has_attached_topics {
+            stored.copied.is_failing_back = true;
+        }
+
         Ok(Self {
             manager: Arc::clone(manager),
             state_topic: Rc::clone(state_topic),
             local: Rc::clone(local),
             local_access: local_access.clone(),
             source: None,
-            config: parse_settings(&mirror)?,
+            config,
             mirror,
             core: MirrorCoordinator::new(stored),
             last_stored: None,
@@ -365,6 +371,8 @@ impl MirrorTask {
         let problems = &mut self.messages.problems;
         if let Err(error) = &sample {
             self.source = None;
+            // The source may be restarting with an authorizer.
+            self.configs_due_at = Instant::now();
             problems.insert(0, format!("cannot read the source: {error}"));
         } else {
             // The report of a failover includes the problems at the last contact with the source.
@@ -553,7 +561,11 @@ impl MirrorTask {
                 blockers.extend(self.core.promotion_blockers(&self.mirror));
                 self.verify_promotion(blockers)
             }
-            MirrorState::FailingOver => self.core.failover_blockers(&self.mirror),
+            MirrorState::FailingOver => {
+                let mut blockers = self.core.failover_blockers(&self.mirror);
+                blockers.extend(self.closed_topic_blocker(image));
+                blockers
+            }
             MirrorState::Stopping => stopping_blockers,
             MirrorState::Mirroring
             | MirrorState::Paused

@@ -23,6 +23,8 @@ pub(crate) fn resolve_config(
 ) -> (TopicConfig, LogConfig) {
     let mut resolved = parse_topic_config(config, image, topic);
     resolved.mirror = image.mirror_of_topic(topic);
+    let link = image.active_mirror_link(topic);
+    resolved.is_closed = !config.has_authorizer && link.is_some_and(|link| link.needs_authorizer);
     apply_mirror_retention(image, topic, &mut resolved);
 
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {

@@ -53,6 +53,9 @@ pub enum CompressionType {
 pub struct TopicConfig {
     /// The mirror that keeps the topic read-only. It is not a config, so [`TopicConfig::resolve`] leaves it unset.
     pub mirror: Option<String>,
+    /// Whether consumers are refused, because this broker cannot enforce the ACLs of the mirror's source. Like `mirror`,
+    /// it is not a config.
+    pub is_closed: bool,
     /// cleanup.policy contains compact.
     pub is_compacted: bool,
     /// cleanup.policy contains delete.
@@ -151,6 +154,7 @@ impl TopicConfig {
 
         Ok(TopicConfig {
             mirror: None,
+            is_closed: false,
             is_compacted: list_items(&policy).any(|word| word == "compact"),
             delete: list_items(&policy).any(|word| word == "delete"),
             compression,

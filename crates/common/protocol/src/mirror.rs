@@ -160,6 +160,10 @@ named_enum! {
         Update = "update",
         /// Raises the leader epochs of the listed partitions.
         RaiseEpochs = "raise-epochs",
+        /// Keeps consumers out of the topic on the brokers that have no authorizer.
+        Close = "close",
+        /// Undoes `Close`.
+        Open = "open",
         /// Makes the topic writable.
         Release = "release",
     }

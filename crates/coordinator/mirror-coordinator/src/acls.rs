@@ -1,6 +1,7 @@
 //! Decides how this cluster's ACLs must change to follow the source's.
 //!
-//! - A mirror deletes only ACLs that came from its source ([`CopiedState`]).
+//! - A mirror deletes only ACLs that came from its source ([`CopiedState`]). A failback also deletes the grants
+//!   that its source lacks when it starts, because the source has been in charge of the topics since the cutover.
 //! - A copied ACL never opens a topic that is not mirrored, because that has other records.
 //! - Access to a *frozen* topic, which is fenced or promoted, never changes. A wildcard or prefixed ACL can cover both
 //!   frozen topics and those that follow the source. A change to it is applied with one literal ACL for each topic.
@@ -74,10 +75,10 @@ pub struct AclPlanner<'a> {
     pub now: i64,
 }
 
-/// The principals that have an ACL on a frozen topic.
-struct MovedPrincipals<'a>(BTreeSet<&'a str>);
+/// The principals that have access to some topics.
+struct Principals<'a>(BTreeSet<&'a str>);
 
-impl MovedPrincipals<'_> {
+impl Principals<'_> {
     fn matches(&self, principal: &str) -> bool {
         if principal == WILDCARD_PRINCIPAL {
             return !self.0.is_empty();
@@ -90,7 +91,7 @@ impl AclPlanner<'_> {
     /// Compares the local ACLs with all those of the source. Updates `copied`, which must be stored before the plan is
     /// applied.
     pub fn plan(&self, at_source: &BTreeSet<Acl>, copied: &mut CopiedState) -> AclPlan {
-        let moved = self.moved_principals();
+        let moved = self.principals_of(TopicRole::is_frozen);
         let mut plan = AclPlan::default();
 
         let wanted = self.wanted_acls(at_source, &moved, &mut plan);
@@ -105,6 +106,24 @@ impl AclPlanner<'_> {
         }
 
         copied.acls.extend(create.iter().cloned());
+
+        if copied.is_failing_back {
+            let mut revoked = self.grants_revoked_at_source(at_source);
+            revoked.retain(|acl| !wanted.contains(acl) && !copied.acls.contains(acl));
+
+            for acl in revoked {
+                // The replacements are this cluster's own ACLs, as the grant was.
+                let replacements = self.split(&acl, |role| role != TopicRole::Following);
+                let replacements = Vec::from_iter(replacements);
+                if replacements.is_empty() {
+                    plan.delete.push(acl);
+                } else {
+                    create.extend(replacements);
+                    plan.delete_after_creation.push(acl);
+                }
+            }
+        }
+
         plan.create = Vec::from_iter(create);
         // Create denials first, so that no grant is in effect without the denials that limit it.
         plan.create
@@ -115,16 +134,40 @@ impl AclPlanner<'_> {
         plan
     }
 
+    /// Returns the local grants that a failback deletes because the source lacks them.
+    ///
+    /// Nothing tells a grant that was revoked there from one that never got there, so both go. For the same reason, a
+    /// denial that only this cluster has stays.
+    #[must_use]
+    pub fn grants_revoked_at_source(&self, at_source: &BTreeSet<Acl>) -> Vec<Acl> {
+        let mut roles = self.topics.values();
+        if !roles.any(|role| *role == TopicRole::Following) {
+            return Vec::new();
+        }
+
+        // A user of a topic that stays writable here may need any group or transactional ID for it.
+        let staying = self.principals_of(|role| role != TopicRole::Following);
+        let is_in_scope = |acl: &Acl| match acl.resource_type {
+            ResourceType::Topic if self.covered(acl).next().is_none() => {
+                self.config.topics.matches(&acl.name)
+            }
+            ResourceType::Topic => self.covers(acl, TopicRole::Following),
+            _ => !staying.matches(&acl.principal),
+        };
+
+        let only_local = self.local.difference(at_source);
+        only_local
+            .filter(|acl| acl.permission == Permission::Allow)
+            .filter(|acl| self.is_selected(acl) && is_in_scope(acl))
+            .cloned()
+            .collect()
+    }
+
     /// Plans the deletion of a copy that the source no longer has, and returns the ACLs to create in its place.
     ///
     /// Access to a frozen topic must not change, so an ACL that covers one stays. If that ACL also covers topics that
     /// follow the source, it is replaced with one literal ACL for each frozen topic.
-    fn plan_deletion(
-        &self,
-        acl: &Acl,
-        moved: &MovedPrincipals<'_>,
-        plan: &mut AclPlan,
-    ) -> Vec<Acl> {
+    fn plan_deletion(&self, acl: &Acl, moved: &Principals<'_>, plan: &mut AclPlan) -> Vec<Acl> {
         let protects_frozen_topic = self.local.contains(acl) && self.is_frozen(acl, moved);
         if !protects_frozen_topic {
             plan.delete.push(acl.clone());
@@ -167,7 +210,7 @@ impl AclPlanner<'_> {
     fn wanted_acls(
         &self,
         at_source: &BTreeSet<Acl>,
-        moved: &MovedPrincipals<'_>,
+        moved: &Principals<'_>,
         plan: &mut AclPlan,
     ) -> BTreeSet<Acl> {
         let mut wanted = BTreeSet::new();
@@ -203,7 +246,7 @@ impl AclPlanner<'_> {
 
     /// Takes over the local ACLs that came from this source through another mirror, or that a failback finds on both
     /// clusters.
-    fn adopt(&self, wanted: &BTreeSet<Acl>, copied: &mut CopiedState, moved: &MovedPrincipals<'_>) {
+    fn adopt(&self, wanted: &BTreeSet<Acl>, copied: &mut CopiedState, moved: &Principals<'_>) {
         for acl in self.local {
             if self.should_adopt(acl, wanted.contains(acl), copied, moved) {
                 copied.released_acls.remove(acl);
@@ -218,7 +261,7 @@ impl AclPlanner<'_> {
         acl: &Acl,
         is_wanted: bool,
         copied: &CopiedState,
-        moved: &MovedPrincipals<'_>,
+        moved: &Principals<'_>,
     ) -> bool {
         let OtherMirrors { running, ended } = self.others;
         let is_left_over =
@@ -326,7 +369,7 @@ impl AclPlanner<'_> {
 
     /// Returns whether a change to an ACL could change what the application of a frozen topic may do. Nothing links a
     /// transactional ID or an idle group to a topic, so their ACLs are matched by the principal.
-    fn is_frozen(&self, acl: &Acl, moved: &MovedPrincipals<'_>) -> bool {
+    fn is_frozen(&self, acl: &Acl, moved: &Principals<'_>) -> bool {
         match acl.resource_type {
             ResourceType::Topic => self.covered(acl).any(|(_, role)| role.is_frozen()),
             ResourceType::Group
@@ -338,15 +381,16 @@ impl AclPlanner<'_> {
         }
     }
 
-    fn moved_principals(&self) -> MovedPrincipals<'_> {
+    /// Returns the principals that have access to a topic whose role is included.
+    fn principals_of(&self, is_included: fn(TopicRole) -> bool) -> Principals<'_> {
         let mut principals = BTreeSet::new();
 
         for acl in self.local.iter().filter(|acl| is_topic_grant(acl)) {
-            if self.covered(acl).any(|(_, role)| role.is_frozen()) {
+            if self.covered(acl).any(|(_, role)| is_included(role)) {
                 principals.insert(&*acl.principal);
             }
         }
-        MovedPrincipals(principals)
+        Principals(principals)
     }
 
     /// Returns the equivalent literal ACL for each topic that `acl` covers and whose role is included.

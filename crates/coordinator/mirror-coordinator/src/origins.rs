@@ -5,7 +5,7 @@
 
 use crate::as_pairs;
 use crate::setting_owner::{CopiedSetting, SettingKey, Settings};
-use authorizer::Acl;
+use authorizer::{Acl, ResourceType};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,9 @@ pub struct CopiedState {
     /// Whether the mirror has ever read the source's ACLs.
     #[serde(default)]
     pub(crate) has_compared_acls: bool,
+    /// Whether a failback is still taking topics over, and so deletes the grants that its source does not have.
+    #[serde(default)]
+    pub is_failing_back: bool,
     /// The source's denials that the last comparison did not select, as for a topic that was not mirrored yet.
     #[serde(default, with = "as_codes", skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unselected_denials: BTreeSet<Acl>,
@@ -97,6 +100,17 @@ impl CopiedState {
     /// Forgets an ACL that has been deleted on this cluster.
     pub fn on_acl_deleted(&mut self, acl: &Acl) {
         self.acls.remove(acl);
+        self.released_acls.remove(acl);
+    }
+
+    /// Leaves the literal ACLs of a writable topic to it until a failback has taken it over. If that never happens, they
+    /// must not be deleted as copies that open a local topic.
+    pub fn defer_acls_of(&mut self, is_writable: impl Fn(&str) -> bool) {
+        let is_deferred =
+            |acl: &Acl| acl.resource_type == ResourceType::Topic && is_writable(&acl.name);
+
+        self.released_acls
+            .extend(self.acls.extract_if(.., is_deferred));
     }
 
     /// Reduces the record of a deleted mirror to the copies that still exist, and that no other record has. An

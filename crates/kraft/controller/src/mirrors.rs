@@ -412,6 +412,10 @@ impl Controller {
                 self.update_mirror_configs(context, change, &topic, link)
             }
             (MirrorTopicAction::RaiseEpochs, Some(_)) => self.raise_listed_epochs(change, &topic),
+            (MirrorTopicAction::Close | MirrorTopicAction::Open, Some(mut link)) => {
+                link.needs_authorizer = action == MirrorTopicAction::Close;
+                Ok(self.link_records(topic.id(), &link))
+            }
             (MirrorTopicAction::Release, Some(link)) if link.is_reserved => {
                 Ok(self.link_records(topic.id(), &link.released()))
             }
@@ -436,6 +440,7 @@ impl Controller {
             is_failback: action == MirrorTopicAction::Attach
                 && self.image.mirror_of_topic(&change.name).is_none(),
             has_unknown_configs: action == MirrorTopicAction::Create && change.has_unknown_configs,
+            needs_authorizer: false,
         }
     }
 

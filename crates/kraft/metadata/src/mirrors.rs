@@ -187,6 +187,8 @@ pub struct MirrorLink {
     pub is_failback: bool,
     /// Whether the source denies DescribeConfigs, so that the operator sets the topic's configs on this cluster.
     pub has_unknown_configs: bool,
+    /// Whether the source protects the topic with ACLs that a broker without an authorizer cannot enforce.
+    pub needs_authorizer: bool,
 }
 
 impl MirrorLink {
@@ -197,6 +199,7 @@ impl MirrorLink {
     const RESERVED_CONFIG: &str = "thalweg.mirror.reserved";
     const FAILBACK_CONFIG: &str = "thalweg.mirror.failback";
     const UNKNOWN_CONFIGS_CONFIG: &str = "thalweg.mirror.unknown.configs";
+    const NEEDS_AUTHORIZER_CONFIG: &str = "thalweg.mirror.needs.authorizer";
 
     /// Returns whether a source topic with this ID is certainly not the one that the link refers to.
     #[must_use]
@@ -214,6 +217,7 @@ impl MirrorLink {
             is_reserved: false,
             is_failback: false,
             has_unknown_configs: false,
+            needs_authorizer: false,
         }
     }
 
@@ -236,6 +240,9 @@ impl MirrorLink {
         }
         if self.has_unknown_configs {
             set(Self::UNKNOWN_CONFIGS_CONFIG, "true");
+        }
+        if self.needs_authorizer {
+            set(Self::NEEDS_AUTHORIZER_CONFIG, "true");
         }
 
         configs
@@ -292,6 +299,7 @@ impl MetadataImage {
             is_reserved: configs.contains_key(MirrorLink::RESERVED_CONFIG),
             is_failback: configs.contains_key(MirrorLink::FAILBACK_CONFIG),
             has_unknown_configs: configs.contains_key(MirrorLink::UNKNOWN_CONFIGS_CONFIG),
+            needs_authorizer: configs.contains_key(MirrorLink::NEEDS_AUTHORIZER_CONFIG),
         })
     }
 

@@ -10,16 +10,17 @@ use super::MirrorTask;
 use crate::cluster::{Cluster, MirrorError};
 use client::acl::{Acl, AclFilter, PatternFilter, Permission};
 use client::{Admin, MirrorChange};
-use config::{AclFence, keys};
+use config::{AclFence, MirrorConfig, keys};
 use metadata::{MetadataImage, Mirror, TopicImage};
 use mirror_coordinator::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
 use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
 use protocol::mirror::{MirrorState, MirrorTopicAction};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ErrorCode, LeaderEpoch};
+use types::{ErrorCode, LeaderEpoch, Uuid};
 
 const ACLS_PER_REQUEST: usize = 1_000;
+const NO_AUTHORIZER: &str = "the source enforces ACLs, but this cluster has no authorizer";
 const OPT_OUT_HINT: &str = "To mirror without ACLs, set acls.include to an empty value";
 
 /// The result of the last comparison of the ACLs.
@@ -29,6 +30,36 @@ pub(super) struct AclSync {
     pub(super) notes: Vec<String>,
     /// The topics that the mirror must not start to copy, because this cluster would not enforce their ACLs.
     withheld: BTreeSet<String>,
+}
+
+/// What the source says about its ACLs.
+pub(super) enum SourceAcls {
+    /// The source has no authorizer, or the operator does not want its ACLs.
+    Ignored,
+    /// The source has an authorizer, which denies the mirror its ACLs.
+    Hidden,
+    Listed(BTreeSet<Acl>),
+}
+
+impl SourceAcls {
+    pub(super) async fn read(source: &Cluster, config: &MirrorConfig) -> Result<Self, MirrorError> {
+        if config.acls.is_empty() {
+            return Ok(SourceAcls::Ignored);
+        }
+
+        let admin = Admin::new(source.client.clone());
+        let error = match admin.acls(&AclFilter::MATCH_ALL).await {
+            Ok(acls) => return Ok(SourceAcls::Listed(acls.into_iter().collect())),
+            Err(error) => error,
+        };
+
+        match error.code() {
+            Some(ErrorCode::SecurityDisabled) => Ok(SourceAcls::Ignored),
+            Some(ErrorCode::ClusterAuthorizationFailed) => Ok(SourceAcls::Hidden),
+            _ if error.is_unsupported() => Ok(SourceAcls::Ignored),
+            _ => Err(error.into()),
+        }
+    }
 }
 
 /// The topics that the mirror is about to start copying, each with the action that does so.
@@ -52,7 +83,7 @@ impl AclSync {
 }
 
 /// Returns the topics that `changes` create or attach.
-fn incoming_topics(changes: &[MirrorTopicChange<'_>]) -> IncomingTopics {
+pub(super) fn incoming_topics(changes: &[MirrorTopicChange<'_>]) -> IncomingTopics {
     let mut incoming = IncomingTopics::new();
     for change in changes {
         let action = MirrorTopicAction::from_name(&change.action);
@@ -80,7 +111,12 @@ impl MirrorTask {
         };
         match self.copy_acls(source, &incoming, &mut sync).await {
             // A requested fence takes effect only after this last copy, so that it misses no earlier change.
-            Ok(()) => self.core.stored.acl_fence = self.config.acl_fence.to_string(),
+            Ok(()) => {
+                self.core.stored.acl_fence = self.config.acl_fence.to_string();
+                if !self.is_taking_topics_over(changes) {
+                    self.core.stored.copied.is_failing_back = false;
+                }
+            }
             Err(error) => sync
                 .problems
                 .insert(0, format!("cannot copy ACLs: {error}")),
@@ -91,14 +127,30 @@ impl MirrorTask {
         self.acls = sync;
     }
 
-    /// Applies the changes that need no contact with the source: lifts fences, and deletes the copied ACLs that allow
-    /// access to a name that a local topic has taken.
+    /// Returns whether an existing topic may still become part of the mirror.
+    fn is_taking_topics_over(&self, changes: &[MirrorTopicChange<'_>]) -> bool {
+        let image = self.manager.replicas.context.image();
+        let mut links = image.mirrored_topics(&self.mirror.name);
+        let reserves =
+            |change: &MirrorTopicChange<'_>| change.action == MirrorTopicAction::Reserve.name();
+
+        !self.core.stored.has_attached_topics
+            || changes.iter().any(reserves)
+            || links.any(|(_, link)| link.is_reserved)
+    }
+
+    /// Applies the changes that need no contact with the source: lifts fences, opens the topics once the operator has
+    /// given up the ACLs, and deletes the copied ACLs that allow access to a name that a local topic has taken.
     pub(super) async fn revoke_acls_of_local_topics(
         &mut self,
         image: &MetadataImage,
     ) -> Result<(), MirrorError> {
         let fence = self.acl_fence()?.intersection(&self.config.acl_fence);
         self.core.stored.acl_fence = fence.to_string();
+
+        if self.config.acls.is_empty() {
+            self.close_only(&BTreeSet::new(), image).await?;
+        }
 
         // A reserved topic may be about to be mirrored, or this node may not know yet that it is.
         let role_of = |name: &str| {
@@ -192,14 +244,26 @@ impl MirrorTask {
         incoming: &IncomingTopics,
         sync: &mut AclSync,
     ) -> Result<(), MirrorError> {
-        let Some(at_source) = self.read_source_acls(source).await? else {
-            sync.withheld.clear();
-            return Ok(());
-        };
+        let source_acls = SourceAcls::read(source, &self.config).await?;
 
         // The metadata must be newer than the source's ACLs, so that it has each fence that they depend on.
         let context = Arc::clone(&self.manager.replicas.context);
         let image = context.image();
+
+        let (at_source, is_hidden) = match source_acls {
+            SourceAcls::Listed(acls) => (acls, false),
+            SourceAcls::Hidden => (BTreeSet::new(), true),
+            SourceAcls::Ignored => {
+                sync.withheld.clear();
+
+                // While a source gets its authorizer, some of its brokers have none yet. The topics therefore stay
+                // closed until the operator resumes the mirror.
+                if self.mirror.state.is_fetching() {
+                    self.close_only(&BTreeSet::new(), &image).await?;
+                }
+                return Ok(());
+            }
+        };
         let topics = self.topic_roles_with(incoming, &image)?;
 
         let planner = AclPlanner {
@@ -210,30 +274,49 @@ impl MirrorTask {
             others: &self.state_topic.other_mirrors(self.mirror.id, &image),
             now: self.manager.now(),
         };
-        sync.withheld
-            .retain(|topic| planner.needs_acls(topic, &at_source));
 
         if !context.config.has_authorizer {
-            let mut mirrored = image.mirrored_topics(&self.mirror.name);
-            let is_exposed = mirrored.any(|(topic, link)| {
-                !link.is_reserved && planner.needs_acls(topic.name(), &at_source)
-            });
+            let mut protected = BTreeSet::new();
+            for (topic, link) in image.mirrored_topics(&self.mirror.name) {
+                if !link.is_reserved && planner.needs_acls(topic.name(), &at_source) {
+                    protected.insert(topic.id());
+                }
+            }
 
+            if !protected.is_empty() {
+                return Err(self.close_and_pause(&protected, &image).await);
+            }
+            self.close_only(&protected, &image).await?;
+        }
+        if is_hidden {
+            let reason = "the mirror needs Describe on the source's cluster resource";
+            return Err(format!("{reason}. {OPT_OUT_HINT}").into());
+        }
+
+        sync.withheld
+            .retain(|topic| planner.needs_acls(topic, &at_source));
+        if !context.config.has_authorizer {
             // A source without any ACL is not open: by default, it admits only its super users.
-            let is_unprotected = is_exposed || !sync.withheld.is_empty();
-            if is_unprotected {
-                return Err(self.refuse_without_authorizer(is_exposed).await);
+            if !sync.withheld.is_empty() {
+                return Err(format!("{NO_AUTHORIZER}. {OPT_OUT_HINT}").into());
             }
             return Ok(());
         }
 
-        let plan = planner.plan(&at_source, &mut self.core.stored.copied);
+        let copied = &mut self.core.stored.copied;
+        let plan = planner.plan(&at_source, copied);
+        copied.defer_acls_of(|topic| {
+            incoming.get(topic) == Some(&MirrorTopicAction::Attach)
+                && image.mirror_of_topic(topic).is_none()
+        });
+
         // The mirror changes only ACLs that it has recorded as copies, so that record must be stored first.
         self.store().await?;
         self.apply_acl_plan(plan, sync).await
     }
 
-    /// Returns the role of each topic, where the `incoming` ones already follow the source.
+    /// Returns the role of each topic, where the `incoming` ones already follow the source. That includes the topics
+    /// of a failback, whose leaders fetch the source's records as soon as the controller has accepted the change.
     fn topic_roles_with(
         &self,
         incoming: &IncomingTopics,
@@ -241,47 +324,20 @@ impl MirrorTask {
     ) -> Result<TopicRoles, MirrorError> {
         let mut topics = self.topic_roles(image)?;
 
-        for (name, action) in incoming {
-            // The topic of a failback is in use until the controller has accepted the change.
-            if *action == MirrorTopicAction::Create || image.mirror_of_topic(name).is_some() {
-                topics.insert(name.clone(), TopicRole::Following);
-            }
+        for name in incoming.keys() {
+            topics.insert(name.clone(), TopicRole::Following);
         }
         Ok(topics)
     }
 
-    /// Returns `None` if the source has no authorizer, or the operator does not want its ACLs.
-    async fn read_source_acls(
+    /// Closes the `protected` topics to consumers, pauses the mirror, and returns the problem to report.
+    async fn close_and_pause(
         &self,
-        source: &Cluster,
-    ) -> Result<Option<BTreeSet<Acl>>, MirrorError> {
-        if self.config.acls.is_empty() {
-            return Ok(None);
-        }
-
-        let admin = Admin::new(source.client.clone());
-        let error = match admin.acls(&AclFilter::MATCH_ALL).await {
-            Ok(acls) => return Ok(Some(acls.into_iter().collect())),
-            Err(error) => error,
-        };
-
-        match error.code() {
-            Some(ErrorCode::SecurityDisabled) => Ok(None),
-            Some(ErrorCode::ClusterAuthorizationFailed) => Err(format!(
-                "the mirror needs Describe on the source's cluster resource. {OPT_OUT_HINT}"
-            )
-            .into()),
-            _ if error.is_unsupported() => Ok(None),
-            _ => Err(error.into()),
-        }
-    }
-
-    /// Returns the error for a source with ACLs. Pauses the mirror if it already copies a topic that they protect.
-    async fn refuse_without_authorizer(&self, is_exposed: bool) -> MirrorError {
-        let reason = "the source enforces ACLs, but this cluster has no authorizer";
-        if !is_exposed {
-            return format!("{reason}. {OPT_OUT_HINT}").into();
-        }
+        protected: &BTreeSet<Uuid>,
+        image: &MetadataImage,
+    ) -> MirrorError {
+        // The pause comes last, because it interrupts this cycle. It must happen even if a topic stays open.
+        let closed = self.close_only(protected, image).await;
 
         if self.mirror.state.is_fetching() {
             let admin = Admin::new(self.local.client.clone());
@@ -289,14 +345,62 @@ impl MirrorTask {
                 .alter_mirror(&self.mirror.name, &MirrorChange::Pause)
                 .await
             {
-                return format!("{reason}: {error}").into();
+                return format!("{NO_AUTHORIZER}: {error}").into();
             }
         }
-        format!(
-            "{reason}, so the mirror has paused itself. Anyone can read the records that it has already copied. \
-             {OPT_OUT_HINT}, and resume it"
-        )
-        .into()
+
+        match closed {
+            Ok(()) => format!(
+                "{NO_AUTHORIZER}, so the mirror has paused itself, and consumers cannot read its topics. \
+                 {OPT_OUT_HINT}, and resume it"
+            )
+            .into(),
+            Err(error) => format!("{NO_AUTHORIZER}, and its copy is still open: {error}").into(),
+        }
+    }
+
+    /// Closes the `protected` topics on the brokers without an authorizer, and opens the mirror's other topics.
+    async fn close_only(
+        &self,
+        protected: &BTreeSet<Uuid>,
+        image: &MetadataImage,
+    ) -> Result<(), MirrorError> {
+        let mut changes = Vec::new();
+        for (topic, link) in image.mirrored_topics(&self.mirror.name) {
+            let action = match (link.needs_authorizer, protected.contains(&topic.id())) {
+                (false, true) => MirrorTopicAction::Close,
+                (true, false) => MirrorTopicAction::Open,
+                (false, false) | (true, true) => continue,
+            };
+
+            changes.push(MirrorTopicChange {
+                name: topic.name().to_string().into(),
+                action: action.name().into(),
+                topic_id: topic.id(),
+                ..MirrorTopicChange::default()
+            });
+        }
+
+        match self.change_topics(changes).await?.pop_first() {
+            Some((topic, reason)) => Err(format!("topic {topic}: {reason}").into()),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns why a failover must wait, if it would open a closed topic to everyone.
+    pub(super) fn closed_topic_blocker(&self, image: &MetadataImage) -> Option<String> {
+        if self.manager.replicas.context.config.has_authorizer {
+            return None;
+        }
+
+        let mut topics = image.mirrored_topics(&self.mirror.name);
+        let (topic, _) = topics.find(|(topic, link)| {
+            link.needs_authorizer && self.mirror.is_cutting_over(topic.name())
+        })?;
+        Some(format!(
+            "{NO_AUTHORIZER}, so anyone could read topic {}. To accept that, set acls.include to an empty value",
+            topic.name()
+        ))
     }
 
     /// Creates and deletes ACLs as planned. A topic stays in `sync.withheld` only if it lacks an ACL that protects it.
@@ -396,7 +500,7 @@ fn exact_filter(acl: &Acl) -> AclFilter {
     }
 }
 
-fn is_cluster_state(topic: &str) -> bool {
+pub(super) fn is_cluster_state(topic: &str) -> bool {
     metadata::is_internal_topic(topic)
         || topic.starts_with("__thalweg")
         || [

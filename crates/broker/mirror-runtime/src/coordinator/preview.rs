@@ -1,8 +1,9 @@
-//! The dry run of a new mirror: which topics it would copy, and which records a failback would remove.
+//! The dry run of a new mirror: which topics it would copy, and which records and ACLs a failback would remove.
 //!
 //! It compares the leader epochs of both clusters (KIP-279) as alignment does, but with requests only, because this
 //! broker may lead none of the partitions. It does not compare batches, so alignment may still refuse a partition.
 
+use super::acls::{SourceAcls, incoming_topics, is_cluster_state};
 use super::topics::has_only_empty_partitions;
 use crate::cluster::{CONSUMER_REPLICA_ID, Cluster, MirrorError, OffsetKind, check_code};
 use crate::manager::MirrorManager;
@@ -11,13 +12,16 @@ use crate::source_topics::{read_source_configs, source_topic};
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use metadata::{MetadataImage, Mirror, TopicImage};
-use mirror_coordinator::{SchemaFacts, SchemaHandling, SourceTopic, TopicPlan, TopicPlanner};
+use mirror_coordinator::{
+    AclPlanner, OtherMirrors, SchemaFacts, SchemaHandling, SourceTopic, TopicPlan, TopicPlanner,
+    TopicRole, TopicRoles, local_acls,
+};
 use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartition};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use protocol::mirror::{MirrorTopicAction, SCHEMAS_TOPIC};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use types::{TopicPartition, Uuid};
 
@@ -55,16 +59,58 @@ pub(crate) async fn preview(
 
     let partitions = comparison.describe_takeovers(&plan, &image).await;
 
-    let problems = plan
-        .problems
-        .into_iter()
-        .map(|problem| problem.message.into());
+    let revocations = describe_revocations(config, &plan, &image, source).await;
+
+    let problems = plan.problems.into_iter().map(|problem| problem.message);
+    let problems = problems.chain(revocations).map(Into::into);
     Ok(MirrorPreview {
         topic_count: i32::try_from(plan.changes.len()).unwrap_or(i32::MAX),
         problems: problems.collect(),
         partitions,
         ..MirrorPreview::default()
     })
+}
+
+/// Names the ACLs that a failback with this `plan` would delete.
+async fn describe_revocations(
+    config: &MirrorConfig,
+    plan: &TopicPlan,
+    image: &MetadataImage,
+    source: &Cluster,
+) -> Vec<String> {
+    if !config.is_failback || config.discards_cutover {
+        return Vec::new();
+    }
+
+    let at_source = match SourceAcls::read(source, config).await {
+        Ok(SourceAcls::Listed(acls)) => acls,
+        Ok(SourceAcls::Ignored) => return Vec::new(),
+        Ok(SourceAcls::Hidden) => return vec!["the source denies the mirror its ACLs".to_owned()],
+        Err(error) => return vec![format!("cannot read the source's ACLs: {error}")],
+    };
+
+    let mut topics = TopicRoles::new();
+    for topic in image.topics().iter() {
+        if !is_cluster_state(topic.name()) {
+            topics.insert(topic.name().to_string(), TopicRole::Local);
+        }
+    }
+    let incoming = incoming_topics(&plan.changes).into_keys();
+    topics.extend(incoming.map(|name| (name, TopicRole::Following)));
+
+    let planner = AclPlanner {
+        config,
+        topics: &topics,
+        local: &local_acls(image),
+        following_groups: &BTreeSet::new(),
+        others: &OtherMirrors::default(),
+        now: 0,
+    };
+    let revoked = planner.grants_revoked_at_source(&at_source);
+    revoked
+        .iter()
+        .map(|acl| format!("the failback revokes the ACL `{acl}`, which the source does not have"))
+        .collect()
 }
 
 /// Returns whether a new mirror would merge the source's schemas into this cluster's writable registry.

@@ -140,6 +140,20 @@ impl Partition {
         Err(ApiError::new(ErrorCode::PolicyViolation, reason))
     }
 
+    /// Rejects a consumer while the topic is being restored, or while its mirror cannot protect it.
+    pub(super) fn check_open_to_consumers(&self) -> Result<(), ApiError> {
+        let config = self.config.load();
+
+        if config.is_closed {
+            let reason = "the mirror's source enforces ACLs on this topic, but this broker has no authorizer";
+            return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, reason));
+        }
+        if config.is_restoring {
+            return self.check_not_restoring();
+        }
+        Ok(())
+    }
+
     /// Returns the state of the log.
     ///
     /// # Errors

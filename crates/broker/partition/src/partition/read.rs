@@ -774,7 +774,7 @@ impl Partition {
         }
 
         let Some(fetch) = request.follower else {
-            return self.check_not_restoring();
+            return self.check_open_to_consumers();
         };
 
         let node = fetch.identity.node;

@@ -560,6 +560,8 @@ async fn confirm_failback(
     confirm: ConfirmArgs,
 ) -> Result<String, Failure> {
     let preview = admin.preview_mirror(name, settings).await?;
+    preview.problems.iter().for_each(output::print_warning);
+
     let summary = removal::summarize_failback(&preview);
     let cluster = format!(
         "{}: removes {summary}",

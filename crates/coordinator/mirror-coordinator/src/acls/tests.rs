@@ -241,3 +241,64 @@ fn cutover_warns_about_recent_revocations_on_its_topics() {
     destination.sync(&later);
     assert!(warnings(&destination).is_empty());
 }
+
+/// Returns a former primary with these ACLs, whose topic `app-t` is failing back while `app-local` is not.
+fn failing_back(local: &[&str]) -> Destination {
+    let mut destination = Destination::default();
+    destination.set("app-t", Following);
+    destination.set("app-local", Local);
+    destination.local = acls(local);
+    destination.copied.is_failing_back = true;
+    destination
+}
+
+/// Regression test: only copies were deleted, and the ACLs of the first primary are none.
+#[test]
+fn failback_deletes_the_grants_that_the_source_lacks_but_no_denial() {
+    let at_source = ["allow kept topic app-t", "allow kept group g"];
+    let unrelated = [
+        "deny late topic app-t",
+        "allow local topic app-local",
+        "allow local group h",
+    ];
+    let revoked = [
+        "allow gone topic app-t",
+        "allow gone topic future-",
+        "allow gone group g",
+        "allow kept txn x",
+    ];
+    let mut destination = failing_back(&[&at_source[..], &unrelated, &revoked].concat());
+
+    destination.check(&at_source, &[&at_source[..], &unrelated].concat());
+}
+
+#[test]
+fn failback_leaves_a_revoked_pattern_to_the_topics_that_stay() {
+    let mut destination = failing_back(&["allow a topic app-"]);
+
+    destination.check(&[], &["allow a topic app-local"]);
+
+    assert_eq!(destination.copied.acl_count(), 0);
+}
+
+#[test]
+fn failback_without_topics_deletes_no_grant() {
+    let local = ["allow a group g", "allow a topic other"];
+    let mut destination = failing_back(&local);
+    destination.set("app-t", Local);
+
+    destination.check(&[], &local);
+}
+
+#[test]
+fn topic_whose_failback_is_rejected_keeps_its_acls() {
+    let grant = ["allow a topic app-t"];
+    let mut destination = failing_back(&[]);
+    destination.check(&grant, &grant);
+
+    destination.copied.defer_acls_of(|topic| topic == "app-t");
+
+    assert!(AclPlanner::find_misdirected(&destination.copied, |_| Some(Local)).is_empty());
+    destination.copied.is_failing_back = false;
+    destination.check(&[], &[]);
+}

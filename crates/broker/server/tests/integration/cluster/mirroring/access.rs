@@ -1,13 +1,14 @@
 //! ACLs, quotas and group configs through the life of a migration.
 
 use super::by_topic::{cutover_of, is_writable};
-use super::{AUTHORIZER, Site, create};
+use super::{AUTHORIZER, Site, create, mirrored_pair};
 use crate::cluster::nodes::wait_until;
 use crate::cluster::set_config;
 use client::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use client::{ConfigResource, MirrorChange};
+use client::{ConfigResource, Consumer, ConsumerOptions, MirrorChange, Start};
 use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 const LOCK_DURATION: &str = "share.record.lock.duration.ms";
 const DEAD_LETTER_CONFIG: &str = "errors.deadletterqueue.copy.record.enable";
@@ -213,4 +214,129 @@ async fn departed_topic_keeps_its_acls_while_it_is_deleted_and_created_again() {
     create(&destination.client, "t", &[]).await.unwrap();
     source.revoke("marker").await;
     destination.wait_for_acls(&[grant]).await;
+}
+
+/// Regression test: the old primary kept the revoked grant, and copied new records before it had the new denial.
+#[tokio::test]
+async fn failback_applies_the_revocations_of_the_standby_before_it_copies_records() {
+    let primary = Site::source("mirror-failback-acls", 1, AUTHORIZER).await;
+    let standby = Site::destination("mirror-failback-acls", 1, AUTHORIZER).await;
+    primary.create_with("t", 0..1).await;
+    let acls = [may_write("app", "t"), may_write("gone", "t")];
+    primary.admin.create_acls(&acls).await.unwrap();
+    standby.mirror_from(&primary, &[]).await;
+    standby.wait_for_offset("t", 1).await;
+    standby.cut_over(CutoverKind::RecentRecoveryPoint).await;
+
+    standby.revoke("gone").await;
+    let denial = Acl {
+        permission: Permission::Deny,
+        ..may_write("denied", "t")
+    };
+    let created = std::slice::from_ref(&denial);
+    standby.admin.create_acls(created).await.unwrap();
+    standby.produce("t", 1..2).await;
+
+    // With this interval, the ACLs are compared only once before the records arrive.
+    let failback = [("failback", "true"), ("sync.interval.ms", "60000")];
+    let settings = standby.settings_of_its_mirror(&failback);
+    let preview = primary.admin.preview_mirror("m", &settings).await.unwrap();
+    assert!(
+        matches!(&preview.problems[..], [only] if only.contains("User:gone")),
+        "{preview:?}"
+    );
+
+    primary.mirror_from(&standby, &failback).await;
+    primary.assert_values("t", 0..2).await;
+    let mut found = primary.admin.acls(&AclFilter::MATCH_ALL).await.unwrap();
+    found.sort_by(|a, b| a.principal.cmp(&b.principal));
+    assert_eq!(found, [may_write("app", "t"), denial]);
+
+    // A grant that the operator creates afterward is this cluster's own.
+    primary.set("sync.interval.ms", "50").await;
+    standby.revoke("denied").await;
+    primary.wait_for_acls(&[may_write("app", "t")]).await;
+    let own = [may_write("own", "t")];
+    primary.admin.create_acls(&own).await.unwrap();
+    standby.revoke("app").await;
+    primary.wait_for_acls(&own).await;
+}
+
+impl Site {
+    /// Waits until a consumer of `t` is refused, or until it gets records.
+    async fn wait_until_closed(&self, is_closed: bool) {
+        wait_until(&format!("closed is {is_closed}"), async || {
+            let mut consumer = Consumer::new(self.client.clone(), ConsumerOptions::default());
+            let assigned = consumer.assign("t", 0, Start::Offset(0)).await;
+            assigned.expect("the partition should exist");
+
+            match consumer.poll().await {
+                Ok(polled) => !is_closed && polled.iter().any(|one| !one.bytes().is_empty()),
+                Err(error) => {
+                    is_closed && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
+                }
+            }
+        })
+        .await;
+    }
+}
+
+/// Regression test: the mirror only paused itself, and anyone could read its records.
+#[tokio::test]
+async fn copy_is_closed_when_the_source_gains_an_authorizer() {
+    let (mut source, mut destination) = mirrored_pair("mirror-closed", 1).await;
+    source.cluster.stop(1).await;
+    source.cluster.add_configs(AUTHORIZER);
+    source.cluster.start_node(1);
+    destination.wait_until_closed(true).await;
+    destination.wait_for(|one| one.state == "paused").await;
+
+    // Neither a restart nor a failover without the source opens it.
+    source.cluster.kill(1).await;
+    destination.cluster.kill(1).await;
+    destination.cluster.start_node(1);
+    destination.cluster.wait_ready().await;
+    let failover = MirrorChange::Cutover(CutoverKind::KeepAll);
+    destination.change(failover).await;
+    destination
+        .wait_for(|one| {
+            one.waiting_for
+                .concat()
+                .contains("anyone could read topic t")
+        })
+        .await;
+    destination.wait_until_closed(true).await;
+
+    destination.set("acls.include", "").await;
+    destination.wait_for(|one| one.state == "failed-over").await;
+    destination.wait_until_closed(false).await;
+}
+
+/// Regression test: a mirror that was denied the ACLs did not even pause.
+#[tokio::test]
+async fn copy_of_a_source_that_hides_its_acls_is_closed_until_it_has_an_authorizer() {
+    let open_by_default = [AUTHORIZER[0], ("allow.everyone.if.no.acl.found", "true")];
+    let source = Site::source("mirror-hidden-acls", 1, &open_by_default).await;
+    let mut destination = Site::destination("mirror-hidden-acls", 1, &[]).await;
+    source.create_with("t", 0..1).await;
+    let only_for_brokers = Acl {
+        resource_type: ResourceType::Cluster,
+        operation: Operation::ClusterAction,
+        ..may_write("ANONYMOUS", "kafka-cluster")
+    };
+    source.admin.create_acls(&[only_for_brokers]).await.unwrap();
+    destination
+        .mirror_from(&source, &[("acls.include", "")])
+        .await;
+    destination.wait_for_offset("t", 1).await;
+
+    destination.set("acls.include", ".*").await;
+    destination.wait_until_closed(true).await;
+    destination.wait_for(|one| one.state == "paused").await;
+
+    destination.cluster.stop(1).await;
+    destination.cluster.add_configs(AUTHORIZER);
+    destination.cluster.start_node(1);
+    destination.cluster.wait_ready().await;
+    destination.wait_until_closed(false).await;
 }
