@@ -12,7 +12,7 @@ use crate::error::BackupError;
 use crate::store::{BackupStore, to_json};
 use backup::{
     Backup, BackupName, Coverage, InstanceId, LastComplete, OwnershipStatus, PartitionBackup,
-    SCHEMAS_TOPIC, TopicBackup,
+    SCHEMAS_TOPIC, TopicBackup, UnreadPredecessors,
 };
 use client::Admin;
 use metadata::MetadataImage;
@@ -118,6 +118,12 @@ impl BackupJob<'_> {
         }
         let stored_chunks = self.store.list(&backup::records_dir(instance)).await?;
         backup.inherit(previous, &stored_chunks);
+        if previous_name.is_none() {
+            backup.unread_predecessors = names.last().map(|last| UnreadPredecessors {
+                time_ms: self.time_ms,
+                last_sequence: last.sequence,
+            });
+        }
 
         // Offsets come before records, so that an application repeats work after a restore instead of skipping it.
         self.read_groups(&mut backup).await;
@@ -191,35 +197,20 @@ impl BackupJob<'_> {
         truncated
     }
 
-    /// Reads the newest of `names`, from which the next backup inherits.
+    /// Reads the newest intact one of `names`, from which the next backup inherits. Returns `None` if it cannot.
     async fn read_previous(
         &self,
         names: &[BackupName],
     ) -> Result<Option<(BackupName, Backup)>, BackupError> {
-        // The new backup replaces an unreadable one, so the skipped backups need no report.
+        // The deletion of old backups reports the skipped ones.
         let mut skipped = Vec::new();
 
         match self.store.read_latest(names, &mut skipped).await {
-            Err(error) if error.lacks_key_pair() => return Ok(None),
-            Err(BackupError::Unencrypted(_)) => {}
-            read => return read,
+            Err(error) if error.lacks_key_pair() => Ok(None),
+            // Inheriting from an unencrypted backup would encrypt whatever a writer to the bucket has put there.
+            Err(BackupError::Unencrypted(_)) => Ok(None),
+            read => read,
         }
-
-        // Inheriting data from an unencrypted backup would encrypt whatever a writer to the bucket has put there. Only
-        // the references that keep earlier backups from being deleted are taken over.
-        let store = self.store.allowing_unencrypted();
-        let Some((name, unencrypted)) = store.read_latest(names, &mut skipped).await? else {
-            return Ok(None);
-        };
-
-        let references = Backup {
-            losses: unencrypted.losses,
-            omission: unencrypted.omission,
-            time_ms: unencrypted.time_ms,
-            groups_complete_at_ms: self.time_ms,
-            ..Backup::default()
-        };
-        Ok(Some((name, references)))
     }
 
     /// Starts a backup with the cluster's metadata. Fails if the cluster has been taken over, or is being restored.

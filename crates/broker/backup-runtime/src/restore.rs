@@ -203,6 +203,14 @@ impl RestorePlan {
                 "the old cluster had lost records, including some of {partition}; --backup={backup_id} has them"
             ));
         }
+
+        if let Some(unread) = self.backup.unread_predecessors {
+            self.warnings.push(format!(
+                "the old cluster could not read its backups up to number {}, so they may have records that this one \
+                 lacks; use --backup to restore one of them",
+                unread.last_sequence
+            ));
+        }
     }
 
     /// Restores the selected topics. It starts no backup, because that would delete the cluster's oldest one.

@@ -3,7 +3,7 @@
 use crate::error::BackupError;
 use backup::{
     Backup, BackupName, CLUSTERS_DIR, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
-    OwnershipStatus, RETAINED_BACKUPS, cluster_dir, records_dir,
+    OwnershipStatus, RETAINED_BACKUPS, UnreadPredecessors, cluster_dir, records_dir,
 };
 use remote_storage::{DataKey, Document, RemoteSegmentStore, RemoteStorageError};
 use serde::de::DeserializeOwned;
@@ -87,54 +87,61 @@ impl BackupStore {
     }
 
     /// Deletes the backups before a cluster's newest [`RETAINED_BACKUPS`], and the chunks that only they use. Keeps
-    /// the backups with the IDs in `pinned`.
+    /// the backups with the IDs in `pinned`, and the `unread` ones.
+    ///
+    /// A backup that cannot be read may use any earlier chunk, and may pin any earlier backup. It is therefore kept with
+    /// everything before it, whatever the reason: a key pair can return, and an object can be repaired.
     ///
     /// # Errors
-    /// Fails on an object store error.
+    /// Fails on an object store error. Also fails, after deleting what it can, if a backup cannot be read.
     pub async fn delete_old_backups(
         &self,
         instance: InstanceId,
         pinned: &[Uuid],
+        unread: Option<UnreadPredecessors>,
     ) -> Result<(), BackupError> {
         let names = self.list_backups(Some(instance)).await?;
-        let (old, retained) = names.split_at(names.len().saturating_sub(RETAINED_BACKUPS));
-        let Some(oldest) = retained.first() else {
+        let Some(&oldest) = names.get(names.len().saturating_sub(RETAINED_BACKUPS)) else {
             return Ok(());
         };
 
-        let (kept, expired): (Vec<&BackupName>, Vec<_>) =
-            old.iter().partition(|name| pinned.contains(&name.id));
-        let used_chunks = self.chunks_used_by(retained.iter().chain(kept)).await?;
+        // A backup from before encryption was enabled keeps its chunks too.
+        let store = self.allowing_unencrypted();
+        let mut expired = Vec::new();
+        let mut used_chunks = BTreeSet::new();
+        let mut last_kept_sequence = 0;
+        let mut result = Ok(());
+
+        for &name in names.iter().rev() {
+            if unread.is_some_and(|unread| name.sequence <= unread.last_sequence) {
+                last_kept_sequence = name.sequence;
+                break;
+            }
+
+            match store.read_backup(name).await {
+                Ok(_) if name < oldest && !pinned.contains(&name.id) => expired.push(name),
+                Ok(backup) => used_chunks.extend(backup.chunks().map(|chunk| chunk.key.clone())),
+                Err(error) => {
+                    last_kept_sequence = name.sequence;
+                    result = Err(BackupError::Rejected(format!(
+                        "keeping {} and all earlier backups until it can be read or you delete it: {error}",
+                        self.full_key(&name.key())
+                    )));
+                    break;
+                }
+            }
+        }
 
         // The backups go before their chunks, so that a failure in between leaves no backup that lacks records.
-        let expired_keys = expired.iter().map(|name| self.full_key(&name.key()));
+        let expired_keys = expired.iter().rev().map(|name| self.full_key(&name.key()));
         self.objects.delete_objects(expired_keys).await?;
 
         let stored_chunks = self.list(&records_dir(instance)).await?;
-        let unused_chunks = backup::unused_chunks(&stored_chunks, *oldest, &used_chunks);
+        let unused_chunks =
+            backup::unused_chunks(&stored_chunks, last_kept_sequence, oldest, &used_chunks);
         let unused_keys = unused_chunks.iter().map(|key| self.full_key(key));
         self.objects.delete_objects(unused_keys).await?;
-        Ok(())
-    }
-
-    /// Returns the keys of the chunks that a restore of any of the backups `names` would read.
-    async fn chunks_used_by(
-        &self,
-        names: impl Iterator<Item = &BackupName>,
-    ) -> Result<BTreeSet<String>, BackupError> {
-        // A backup from before encryption was enabled keeps its chunks too.
-        let store = self.allowing_unencrypted();
-
-        let mut keys = BTreeSet::new();
-        for name in names {
-            match store.read_backup(*name).await {
-                Ok(backup) => keys.extend(backup.chunks().map(|chunk| chunk.key.clone())),
-                // A damaged backup cannot be restored, so it needs no chunks.
-                Err(error) if error.is_damage() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(keys)
+        result
     }
 
     /// Returns whether a cluster has a backup, a heartbeat or an ownership object.

@@ -123,6 +123,12 @@ impl Backup {
             ..Backup::default()
         });
 
+        // They may have the only copy of a partition that no backup has been able to store since.
+        let is_incomplete = !previous.problems().is_empty();
+        self.unread_predecessors = previous.unread_predecessors.filter(|unread| {
+            is_incomplete || self.time_ms.abs_diff(unread.time_ms) < LOSS_RETENTION_MS
+        });
+
         self.losses = previous.losses;
         self.losses
             .retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);

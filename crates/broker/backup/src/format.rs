@@ -57,6 +57,19 @@ pub struct Backup {
     /// What was left out because the backup object would have been too large.
     #[serde(default)]
     pub omission: Option<Omission>,
+    /// The earlier backups that may have data which this one lacks, because one after them had to start from nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unread_predecessors: Option<UnreadPredecessors>,
+}
+
+/// Backups from which a later one could not inherit. It has neither compared their records with the logs, nor taken over
+/// their list of retained backups, so all of them are retained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadPredecessors {
+    /// The start of the backup that could not inherit.
+    pub time_ms: i64,
+    /// The sequence number of the last of these backups.
+    pub last_sequence: u64,
 }
 
 /// Topics, group offsets or group configs that a backup lacks entirely.

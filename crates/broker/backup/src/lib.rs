@@ -19,7 +19,7 @@ pub use capture::{
 pub use format::{
     AclBackup, Backup, Configs, Coverage, DataLoss, FORMAT_VERSION, GroupBackup, GroupOffset,
     LastComplete, LogCopy, Omission, PartitionBackup, QuotaBackup, RecordChunk, SegmentId,
-    TopicBackup, UserBackup,
+    TopicBackup, UnreadPredecessors, UserBackup,
 };
 pub use names::{
     BackupName, CLUSTERS_DIR, RETAINED_BACKUPS, cluster_dir, records_dir, unused_chunks,

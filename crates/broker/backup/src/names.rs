@@ -81,9 +81,11 @@ pub fn records_dir(instance: InstanceId) -> String {
 
 /// Returns the keys in `stored` that can be deleted, given the oldest retained backup and the chunks that the retained
 /// backups use. Newer chunks stay even if they are unused, because another coordinator may be writing their backup.
+/// So do the chunks of the backups up to `last_kept_sequence`, whose users are unknown.
 #[must_use]
 pub fn unused_chunks(
     stored: &BTreeSet<String>,
+    last_kept_sequence: u64,
     oldest: BackupName,
     used: &BTreeSet<String>,
 ) -> Vec<String> {
@@ -92,6 +94,7 @@ pub fn unused_chunks(
     let mut unused = Vec::new();
     for key in stored.difference(used) {
         if let Some(sequence) = chunk_sequence(&dir, key)
+            && sequence > last_kept_sequence
             && sequence < oldest.sequence
         {
             unused.push(key.clone());

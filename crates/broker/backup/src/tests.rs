@@ -401,9 +401,10 @@ fn only_old_unused_chunks_of_the_same_cluster_are_deleted() {
         [name(1, 1), name(1, 2), name(1, 3), name(2, 1)].map(|name| name.chunk_key(Uuid(5), 0, 10));
     let used = BTreeSet::from([keys[0].clone()]);
     assert_eq!(
-        unused_chunks(&keys.clone().into(), name(1, 3), &used),
+        unused_chunks(&keys.clone().into(), 0, name(1, 3), &used),
         [keys[1].clone()]
     );
+    assert!(unused_chunks(&keys.into(), 2, name(1, 3), &used).is_empty());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::backup_status::BackupStatus;
 use crate::error::TieringError;
 use crate::leader_tasks::{LocalClusterAccess, client_options};
 use crate::manager::RemoteLogManager;
-use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId};
+use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId, UnreadPredecessors};
 use backup_runtime::{BackupError, BackupJob, BackupStore, create_metadata_topic};
 use client::{Admin, Client};
 use node_context::{DynamicConfig, NodeContext, broker_config};
@@ -255,8 +255,9 @@ impl Coordinator {
         // Keep the backups that have data which the new one lacks, and those that a restore is reading.
         let mut pinned = backup.pinned_backups();
         pinned.extend(backup::backups_being_restored(&context.image()));
+        let unread = backup.unread_predecessors;
         drop(backup);
-        self.delete_old_backups(instance, &pinned).await;
+        self.delete_old_backups(instance, &pinned, unread).await;
         Ok(summary)
     }
 
@@ -273,9 +274,18 @@ impl Coordinator {
         Ok(InstanceId(topic.id))
     }
 
-    /// Deletes the old backups other than those in `pinned`. A failure is only reported.
-    async fn delete_old_backups(&self, instance: InstanceId, pinned: &[Uuid]) {
-        if let Err(reason) = self.store.delete_old_backups(instance, pinned).await {
+    /// Deletes the old backups other than the `pinned` and the `unread` ones. A failure is only reported.
+    async fn delete_old_backups(
+        &self,
+        instance: InstanceId,
+        pinned: &[Uuid],
+        unread: Option<UnreadPredecessors>,
+    ) {
+        if let Err(reason) = self
+            .store
+            .delete_old_backups(instance, pinned, unread)
+            .await
+        {
             let metrics = &self.context.metrics.tiered_storage;
             metrics.upload_or_delete_failures.add(1);
             tracing::warn!(%reason, "failed to delete old cluster backups; retrying after the next backup");

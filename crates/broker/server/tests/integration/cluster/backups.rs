@@ -581,7 +581,8 @@ async fn damage_and_gaps_in_backups_are_reported() {
     }
     old.trim_until_counted(1, "thalweg_remote_delete_segments_total")
         .await;
-    corrupt(&objects(&store, ".backup")[2]);
+    let damaged = objects(&store, ".backup").remove(2);
+    corrupt(&damaged);
     corrupt(&objects(&store, "/records/")[3]);
     let new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
     assert_fails(
@@ -605,6 +606,15 @@ async fn damage_and_gaps_in_backups_are_reported() {
     .await;
     old.set_default("thalweg.backup.compacted.max.bytes", "0")
         .await;
+
+    // Nothing says which chunks the damaged backup uses, so they stay for as long as it does.
+    let chunks = objects(&store, "source/thalweg-backups/records");
+    for _ in 0..4 {
+        old.back_up().await;
+    }
+    assert_eq!(objects(&store, "source/thalweg-backups/records"), chunks);
+    std::fs::remove_file(damaged).unwrap();
+
     old.set_default(INTERVAL, "1").await;
     wait_until("scheduled backups delete the chunks", async || {
         objects(&store, "source/thalweg-backups/records").is_empty()

@@ -1,6 +1,8 @@
 //! Backups of a cluster that encrypts its remote objects.
 
-use super::{COMPACTED, Configs, TestCluster, assert_fails};
+use super::{
+    COMPACTED, Configs, OWN_PREFIX, SOURCE_PREFIX, TestCluster, assert_fails, assert_warns, objects,
+};
 use test_util::TempDir;
 
 const PUBLIC: &str = concat!(
@@ -71,4 +73,63 @@ async fn unencrypted_backup_is_restored_only_on_request_and_replaced_by_the_next
     new.allows_unencrypted = false;
     new.restore(None).await;
     new.assert_values("c", 0..3).await;
+}
+
+impl TestCluster {
+    /// Restarts the node with only the key pair `id`, and takes more backups than are retained.
+    async fn back_up_with_key_pair(&mut self, id: &'static str) {
+        self.nodes.stop(1).await;
+        self.nodes.remove_configs("rsm.config.encryption.");
+        self.nodes.add_configs(keys(id, id));
+        self.nodes.start_node(1);
+        self.nodes.wait_ready().await;
+
+        for _ in 0..4 {
+            self.back_up().await;
+        }
+    }
+}
+
+/// Regression test: the first backup without the key pair forgot which earlier one had the lost records.
+#[tokio::test]
+async fn backups_outlive_a_missing_key_pair() {
+    let store = TempDir::new("backups");
+    let backup_count = || objects(&store, ".backup").len();
+    let mut old = TestCluster::start(&store, 0, 1, keys("a", "a")).await;
+    old.create("c", COMPACTED, 0..5).await;
+    let good = old.back_up().await.backup_id;
+
+    old.nodes.stop(1).await;
+    old.nodes.remove_partition_dir(1, "c-0");
+    old.nodes.start_node(1);
+    old.nodes.wait_ready().await;
+    old.back_up().await;
+
+    old.back_up_with_key_pair("b").await;
+    assert_eq!(backup_count(), 2 + 3);
+
+    // The key pair returns, and now the three latest backups cannot be read.
+    old.back_up_with_key_pair("a").await;
+    assert_eq!(backup_count(), 2 + 3 + 3);
+
+    let configs = [keys("a", "a"), OWN_PREFIX].concat().leak();
+    let mut new = TestCluster::start(&store, 1, 1, configs).await;
+    let plan = new.plan(Some(SOURCE_PREFIX), None).await.unwrap();
+    assert_warns(&plan, "could not read its backups up to number 6");
+    new.backup_id = Some(good);
+    new.restore(Some(SOURCE_PREFIX)).await;
+    new.assert_values("c", 0..5).await;
+
+    // What cannot be read never expires. Once the operator has deleted it, the backups before it do.
+    old.nodes.advance_minutes(8 * 24 * 60);
+    old.back_up().await;
+    let backups = objects(&store, "source/thalweg-backups/clusters");
+    let backups = Vec::from_iter(backups.iter().filter(|path| path.extension().is_some()));
+    assert_eq!(backups.len(), 2 + 3 + 3);
+
+    for unreadable in &backups[2..5] {
+        std::fs::remove_file(unreadable).unwrap();
+    }
+    old.back_up().await;
+    assert!(!backups[0].exists() && !backups[1].exists());
 }
