@@ -1,7 +1,7 @@
 //! Resolves a topic's effective config from its own configs, the broker's and those of its mirror.
 
 use crate::partition::log_config;
-use config::{Durability, NodeConfig, TopicConfig};
+use config::{Durability, NodeConfig, TopicConfig, topic_keys};
 use metadata::MetadataImage;
 use node_context::{BROKER_CONFIGS, TOPIC_CONFIGS};
 use partition_log::LogConfig;
@@ -57,12 +57,24 @@ fn parse_topic_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -
     };
 
     TopicConfig::resolve(&broker_value, &topic_overrides).unwrap_or_else(|reason| {
-        // Fall back to the defaults. Config values are validated when they are set, so an invalid value can only have
-        // been written by another Kafka version.
-        tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
-        TopicConfig::resolve(&|_| None, &BTreeMap::new())
-            .expect("the default configs should be valid")
+        // Config values are validated when they are set, so an invalid value can only have been written by another
+        // Kafka version.
+        tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults, and deleting no records");
+        lossless_config(&topic_overrides)
     })
+}
+
+/// Returns the config of a topic whose own cannot be parsed. The default retention could delete records that the topic
+/// must keep, and without tiered storage, its log would start after the remote ones.
+fn lossless_config(overrides: &BTreeMap<String, String>) -> TopicConfig {
+    let mut kept = overrides.clone();
+    kept.retain(|name, _| name == topic_keys::REMOTE_STORAGE_ENABLE.name());
+    kept.insert(
+        topic_keys::RETENTION_MS.name().to_owned(),
+        UNLIMITED_RETENTION.to_string(),
+    );
+
+    TopicConfig::resolve(&|_| None, &kept).expect("a flag and the default configs should be valid")
 }
 
 fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
@@ -109,4 +121,39 @@ fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut Top
         Some(_) | None => UNLIMITED_RETENTION,
     };
     resolved.retention_bytes = UNLIMITED_RETENTION;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::resolve_config;
+    use config::{NodeConfig, Properties};
+    use metadata::{MetadataChanges, MetadataImage};
+    use node_context::TOPIC_CONFIGS;
+    use protocol::messages::config_record::ConfigRecord;
+
+    /// Regression test: the topic got the default retention of a week, and lost its tiered storage.
+    #[test]
+    fn topic_with_an_unparsable_config_keeps_its_records() {
+        let mut image = MetadataImage::default();
+        for (name, value) in [("segment.ms", "1h"), ("remote.storage.enable", "true")] {
+            let record = ConfigRecord {
+                resource_type: TOPIC_CONFIGS,
+                resource_name: "t".into(),
+                name: name.into(),
+                value: Some(value.into()),
+                ..ConfigRecord::default()
+            };
+            image.apply(&record.into(), &mut MetadataChanges::default());
+        }
+
+        let file = "node.id=1\nprocess.roles=broker,controller\nlog.dirs=/unused\n\
+                    listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
+                    controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:9093";
+        let node = NodeConfig::from_properties(&Properties::parse(file)).unwrap();
+
+        let (config, _) = resolve_config(&node.config, &image, "t");
+
+        assert_eq!((config.retention_ms, config.retention_bytes), (-1, -1));
+        assert_eq!(config.remote_log.unwrap().local_retention_ms, -1);
+    }
 }

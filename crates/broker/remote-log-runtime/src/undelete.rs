@@ -10,7 +10,7 @@ use super::leader_tasks::TieringWorker;
 use crate::error::TieringError;
 use config::RestoreSource;
 use partition::partition::Partition;
-use remote_log::layout::custom_metadata_referencing;
+use remote_log::layout::{custom_metadata_of_transfer, custom_metadata_referencing};
 use remote_log::{
     DeletionState, RemoteLogMetadataEvent, RemoteSegment, RemoteTopicPartition, SegmentState,
     TopicDefinition,
@@ -106,7 +106,7 @@ impl TieringWorker {
                 id,
                 broker: context.node_id,
                 event_time: context.clock.wall_time(),
-                custom_metadata: None,
+                custom_metadata: Some(custom_metadata_of_transfer()),
                 state,
             }
         })

@@ -12,7 +12,10 @@ mod names;
 pub use chunks::{ChunkIndex, compress_chunk, open_chunk};
 pub use indexes::{IndexKind, Indexes};
 pub use manifest::{Encryption, Manifest};
-pub use names::{SegmentDirectory, custom_metadata_referencing, is_read_only, object_key};
+pub use names::{
+    SegmentDirectory, custom_metadata_of_transfer, custom_metadata_referencing, is_read_only,
+    object_key,
+};
 
 /// Suffixes of a segment's objects, in upload order.
 pub const SUFFIXES: [&str; 3] = [LOG_SUFFIX, INDEXES_SUFFIX, MANIFEST_SUFFIX];

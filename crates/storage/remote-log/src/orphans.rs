@@ -8,7 +8,7 @@
 //! An object that the metadata never mentioned is not an orphan. It may belong to another cluster and is left alone.
 //! The objects of a read-only segment are left alone for the same reason.
 
-use crate::layout::is_read_only;
+use crate::layout::{custom_metadata_of_transfer, is_read_only};
 use crate::{RemoteLogMetadataEvent, RemoteTopicPartition, SegmentState};
 use std::collections::BTreeSet;
 use types::Uuid;
@@ -34,10 +34,12 @@ impl OrphanDetector {
             RemoteLogMetadataEvent::SegmentUpdated {
                 id,
                 state: SegmentState::DeleteFinished,
+                custom_metadata,
                 ..
             } => {
                 let was_live = self.live_segments.remove(&(*id, tp.topic_id, tp.partition));
-                if was_live {
+                let is_transfer = *custom_metadata == Some(custom_metadata_of_transfer());
+                if was_live && !is_transfer {
                     self.deleted_segments.insert(*id);
                 }
             }
@@ -76,7 +78,7 @@ fn parse_segment_id(name: &str) -> Option<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::OrphanDetector;
-    use crate::layout::{SegmentDirectory, object_key};
+    use crate::layout::{SegmentDirectory, custom_metadata_of_transfer, object_key};
     use crate::remote_log::tests::{segment, state_change_event};
     use crate::{RemoteLogMetadataEvent, RemoteTopicPartition, SegmentState};
     use types::Uuid;
@@ -104,6 +106,30 @@ mod tests {
                 !is_read_only
             );
         }
+    }
+
+    /// Regression test: if the restored topic's metadata was lost, the scan deleted all of its segments.
+    #[test]
+    fn transferred_segment_is_no_orphan_even_without_the_record_of_its_adoption() {
+        let tp = RemoteTopicPartition {
+            topic: "rides".to_owned(),
+            topic_id: Uuid(1),
+            partition: 0,
+        };
+        let uploaded = segment(1, (0, 9), &[(0, 0)]);
+        let removal = RemoteLogMetadataEvent::SegmentUpdated {
+            id: uploaded.id,
+            broker: uploaded.broker,
+            event_time: uploaded.updated_at,
+            custom_metadata: Some(custom_metadata_of_transfer()),
+            state: SegmentState::DeleteFinished,
+        };
+
+        let mut detector = OrphanDetector::default();
+        detector.apply(&tp, &RemoteLogMetadataEvent::SegmentAdded(uploaded.clone()));
+        detector.apply(&tp, &removal);
+
+        assert!(!detector.is_orphan(&object_key("", &tp, &uploaded, "log")));
     }
 
     #[test]

@@ -84,6 +84,17 @@ pub fn is_read_only(segment: &RemoteSegment) -> bool {
     ObjectKeyFields::from_segment(segment).is_read_only
 }
 
+/// Returns the custom metadata with which a topic removes a segment that another topic has adopted. It marks the
+/// segment as read-only, so the removal does not count as a deletion even if the record of the adoption is lost.
+#[must_use]
+pub fn custom_metadata_of_transfer() -> Box<[u8]> {
+    let fields = ObjectKeyFields {
+        is_read_only: true,
+        ..ObjectKeyFields::default()
+    };
+    fields.encode()
+}
+
 /// The custom metadata fields that determine a segment's object keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ObjectKeyFields {
