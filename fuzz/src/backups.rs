@@ -38,7 +38,7 @@ pub fn fuzz_backup(data: &[u8]) {
 
 fn use_backup(mut backup: Backup, segments: &[RemoteSegment], history: &LeaderEpochHistory) {
     let stored_chunks = backup.chunks().map(|chunk| chunk.key.clone()).collect();
-    backup.inherit(Some(backup.clone()), &stored_chunks);
+    backup.inherit(Some(backup.clone()), &stored_chunks, backup.time_ms);
     for topic in &mut backup.topics {
         topic.allow_for_epoch(
             history

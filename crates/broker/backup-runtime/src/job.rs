@@ -36,6 +36,8 @@ pub struct BackupJob<'a> {
     pub node_config: &'a dyn Fn(&str) -> Option<String>,
     /// The current time, in milliseconds since the Unix epoch.
     pub time_ms: i64,
+    /// The time by which earlier state expires. It is before `time_ms` while the cluster's clocks disagree.
+    pub expiry_time_ms: i64,
     /// How long to wait for partition leaders to upload their segments.
     pub upload_timeout: Duration,
     /// How long each step may keep starting to read groups or to copy compacted partitions. The rest keep their
@@ -117,7 +119,7 @@ impl BackupJob<'_> {
             backup.cover_application_topics(&group_ids);
         }
         let stored_chunks = self.store.list(&backup::records_dir(instance)).await?;
-        backup.inherit(previous, &stored_chunks);
+        backup.inherit(previous, &stored_chunks, self.expiry_time_ms);
         if previous_name.is_none() {
             backup.unread_predecessors = names.last().map(|last| UnreadPredecessors {
                 time_ms: self.time_ms,
@@ -215,7 +217,10 @@ impl BackupJob<'_> {
 
     /// Starts a backup with the cluster's metadata. Fails if the cluster has been taken over, or is being restored.
     async fn capture_metadata(&self, instance: InstanceId) -> Result<Backup, BackupError> {
-        let status = self.store.ownership_status(instance, self.time_ms).await?;
+        let status = self
+            .store
+            .ownership_status(instance, self.expiry_time_ms)
+            .await?;
         if status == OwnershipStatus::Superseded
             && let Some(problem) = status.problem()
         {

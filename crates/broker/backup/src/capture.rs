@@ -116,7 +116,16 @@ impl Backup {
 
     /// Starts this backup with the partitions and groups of the previous one, so that whatever cannot be read now keeps
     /// its earlier state. Drops each log copy that has a chunk whose key is not in `stored_chunks`.
-    pub fn inherit(&mut self, previous: Option<Backup>, stored_chunks: &BTreeSet<String>) {
+    /// Releases the earlier backups whose reason to be retained is old at `expiry_time_ms`.
+    pub fn inherit(
+        &mut self,
+        previous: Option<Backup>,
+        stored_chunks: &BTreeSet<String>,
+        expiry_time_ms: i64,
+    ) {
+        let is_recent =
+            |time_ms: i64| expiry_time_ms < time_ms.saturating_add_unsigned(LOSS_RETENTION_MS);
+
         let previous = previous.unwrap_or_else(|| Backup {
             time_ms: self.time_ms,
             groups_complete_at_ms: self.time_ms,
@@ -125,13 +134,12 @@ impl Backup {
 
         // They may have the only copy of a partition that no backup has been able to store since.
         let is_incomplete = !previous.problems().is_empty();
-        self.unread_predecessors = previous.unread_predecessors.filter(|unread| {
-            is_incomplete || self.time_ms.abs_diff(unread.time_ms) < LOSS_RETENTION_MS
-        });
+        self.unread_predecessors = previous
+            .unread_predecessors
+            .filter(|unread| is_incomplete || is_recent(unread.time_ms));
 
         self.losses = previous.losses;
-        self.losses
-            .retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);
+        self.losses.retain(|loss| is_recent(loss.time_ms));
         self.groups = previous.groups;
         self.groups_complete_at_ms = previous.groups_complete_at_ms;
 

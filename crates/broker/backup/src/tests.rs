@@ -380,6 +380,7 @@ fn backup_inherits_only_intact_copies_of_the_same_topic() {
         next.inherit(
             Some(backup(1, 5, copied(0..10, &[], &[(10, 1)]))),
             &BTreeSet::from([stored.to_owned()]),
+            9,
         );
         (next.chunks().count(), next.complete_at_ms())
     };

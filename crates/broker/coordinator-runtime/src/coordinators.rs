@@ -33,6 +33,7 @@ use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use host::ShardRuntime;
 use log_dirs::WorkerPool;
 use metadata::{MetadataChanges, MetadataImage, TopicImage};
+use node_context::ClusterClock;
 use parking_lot::{Mutex, RwLock};
 use partition::PartitionRegistry;
 use partition::partition::Partition;
@@ -41,7 +42,7 @@ use protocol::replica_status::ReplicaCondition;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use telemetry::Metrics;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, TopicPartition};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, TopicPartition};
 
 /// Creates the state machine for a shard.
 type StateMachineFactory<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
@@ -49,7 +50,7 @@ type StateMachineFactory<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
 /// The group, transaction or share coordinator of this node. Holds one shard for each partition of the coordinator's
 /// internal topic that this node leads.
 pub struct Coordinator<M: CoordinatorStateMachine> {
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
     partitions: Arc<PartitionRegistry>,
     metrics: Arc<Metrics>,
     factory: StateMachineFactory<M>,
@@ -63,7 +64,7 @@ pub struct Coordinator<M: CoordinatorStateMachine> {
 
 impl<M: CoordinatorStateMachine> Coordinator<M> {
     pub(crate) fn new(
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         factory: StateMachineFactory<M>,
@@ -96,10 +97,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     }
 
     fn now(&self) -> CurrentTime {
-        CurrentTime {
-            monotonic: self.clock.monotonic(),
-            wall: self.clock.wall_time(),
-        }
+        host::current_time(&self.clock)
     }
 
     fn host(&self, index: i32) -> Option<Arc<ShardRuntime<M>>> {

@@ -3,6 +3,7 @@
 //! `ReplicaManager` in `partition`, `Coordinators` in `coordinator-runtime`, and `Broker` in `apis`. A function takes
 //! the lowest layer that has what it needs, so its signature shows what it can access.
 
+mod cluster_clock;
 mod configs;
 mod dynamic_config;
 mod endpoints;
@@ -13,6 +14,7 @@ mod peers;
 mod sharded_lock;
 mod yield_budget;
 
+pub use cluster_clock::{ClusterClock, OtherNodes};
 pub use configs::{BROKER_CONFIGS, TOPIC_CONFIGS, broker_config, quota_window};
 pub use dynamic_config::DynamicConfig;
 pub use halt::{HaltOnPanic, HaltReason, count_panics, panic_count};
@@ -28,7 +30,9 @@ use raft_runtime::{ControllerClient, MetadataQuorum};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use telemetry::Metrics;
-use types::{ApiError, Clock, ErrorCode, NodeId, SeededRng, TopicIdPartition, TopicPartition};
+use types::{
+    ApiError, Clock, ClusterTime, ErrorCode, NodeId, SeededRng, TopicIdPartition, TopicPartition,
+};
 
 /// The topic that stores the lag history of consumer groups.
 pub const GROUP_LAG_TOPIC: &str = "__thalweg_group_lag";
@@ -59,6 +63,8 @@ pub struct NodeContext {
     pub config: Arc<NodeConfig>,
     /// The node's clock: the system clock in production, or a simulated clock in simulation tests.
     pub clock: Arc<dyn Clock>,
+    /// The source of [`NodeContext::cluster_time`].
+    pub cluster_clock: Arc<ClusterClock>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// The random number generator for secrets, such as values that clients must not be able to guess.
@@ -93,6 +99,13 @@ impl NodeContext {
     pub fn random_secret(&self) -> (u64, u64) {
         let mut secrets = self.secret_rng.lock();
         (secrets.next_u64(), secrets.next_u64())
+    }
+
+    /// Returns the time by which stored data ages. Credentials use the node's own wall clock instead, and timeouts its
+    /// monotonic clock.
+    pub fn cluster_time(&self) -> ClusterTime {
+        self.cluster_clock
+            .time_at(self.clock.monotonic(), self.clock.wall_time())
     }
 
     /// Returns the latest committed metadata.

@@ -113,7 +113,7 @@ fn clean_log(
         partition.forget_future_log();
     }
 
-    let Some(plan) = partition.plan_cleaning(manager.context.clock.wall_time())? else {
+    let Some(plan) = partition.plan_cleaning(manager.context.cluster_time())? else {
         return Ok(CleaningStats::default());
     };
 

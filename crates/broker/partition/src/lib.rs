@@ -87,6 +87,8 @@ pub struct DisabledSafetyChecks {
     pub allow_unsafe_replica_recreate: types::NegativeControl,
     /// Lets a voter with an empty or incomplete metadata log vote like any other.
     pub skip_voter_catch_up: types::NegativeControl,
+    /// Ages stored data by the node's own clock, as Kafka does.
+    pub trust_own_clock: types::NegativeControl,
 }
 
 /// All partitions of this node.

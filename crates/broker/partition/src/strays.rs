@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{LeaderEpoch, Timestamp, TopicIdPartition, TopicPartition, Uuid};
+use types::{ClusterTime, LeaderEpoch, Timestamp, TopicIdPartition, TopicPartition, Uuid};
 
 /// A stray directory that contains a file with this name is never deleted.
 const KEEP_FILE: &str = "thalweg.keep";
@@ -476,7 +476,7 @@ impl PartitionRegistry {
 
     /// Deletes the stray directories that were first seen at least `retention_ms` ago, and updates the metrics. A
     /// negative `retention_ms` deletes none. `uptime` is how long the node has been running.
-    pub fn expire_strays(&self, now: Timestamp, uptime: Duration, retention_ms: i64) {
+    pub fn expire_strays(&self, now: ClusterTime, uptime: Duration, retention_ms: i64) {
         self.strays.has_unchecked.store(false, Ordering::Relaxed);
 
         // Require some uptime, so that a node that starts with a wrong clock deletes nothing at once.
@@ -513,11 +513,11 @@ impl PartitionRegistry {
         &self,
         path: PathBuf,
         TrackedStray { dir, retention }: TrackedStray,
-        now: Timestamp,
+        now: ClusterTime,
         expiry_ms: Option<i64>,
     ) -> Option<u64> {
         let disk = self.dirs[dir].dir.disk();
-        let (bytes, first_seen) = match inspect_stray(disk.as_ref(), &path, now, retention) {
+        let (bytes, first_seen) = match inspect_stray(disk.as_ref(), &path, now.stamp, retention) {
             Ok(inspected) => inspected,
             // The operator has removed the directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -532,7 +532,7 @@ impl PartitionRegistry {
 
         if let Some(retention_ms) = expiry_ms
             && let Some(first_seen) = first_seen
-            && now.millis_since(first_seen) >= retention_ms
+            && now.expiry.millis_since(first_seen) >= retention_ms
         {
             tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
             self.strays.dirs.lock().remove(&path);

@@ -97,7 +97,7 @@ impl RemoteLogManager {
 
         let instance =
             instance_id(context).ok_or("the remote log metadata topic is not known yet")?;
-        let now_ms = context.clock.wall_time().0;
+        let now_ms = context.cluster_time().expiry.0;
         let status = self
             .backup_store()
             .ownership_status(instance, now_ms)
@@ -128,7 +128,7 @@ impl Coordinator {
     }
 
     fn now_ms(&self) -> i64 {
-        self.context.clock.wall_time().0
+        self.context.cluster_time().stamp.0
     }
 
     /// Reads the latest backup when this broker becomes the coordinator, and then takes each backup that is due.
@@ -242,6 +242,7 @@ impl Coordinator {
             image: &|| context.image(),
             node_config: &|name| broker_config(&context.config, &image, name),
             time_ms: self.now_ms(),
+            expiry_time_ms: context.cluster_time().expiry.0,
             upload_timeout: upload_timeout(interval_ms),
             copy_timeout: Duration::from_millis(interval_ms).max(MIN_COPY_TIMEOUT),
             compacted_max_bytes: config.backup_compacted_max_bytes(),

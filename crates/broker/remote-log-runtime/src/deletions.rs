@@ -233,7 +233,7 @@ impl TieringWorker {
         let event = RemoteLogMetadataEvent::SegmentUpdated {
             id: segment.id,
             broker: context.node_id,
-            event_time: context.clock.wall_time(),
+            event_time: context.cluster_time().stamp,
             // Include the custom metadata, which holds the location of the segment's objects, in every update. Kafka
             // discards the stored custom metadata if an update omits it.
             custom_metadata: segment.custom_metadata.clone(),
@@ -280,7 +280,7 @@ impl TieringWorker {
         for (key, deleted_at) in self.deleted_partitions() {
             let result = match deleted_at {
                 None if retention_ms > 0 => self.mark_topic_deleted(key, retention_ms).await,
-                Some(time) if context.clock.wall_time().millis_since(time) <= retention_ms => {
+                Some(time) if context.cluster_time().expiry.millis_since(time) <= retention_ms => {
                     continue;
                 }
                 None | Some(_) => self.purge_partition(key).await,
@@ -325,7 +325,7 @@ impl TieringWorker {
     fn deleted_partitions(&self) -> Vec<(TopicIdPartition, Option<Timestamp>)> {
         let catch_up_ms = self.metadata_catch_up_ms();
 
-        let now = self.replica_manager.context.clock.wall_time();
+        let now = self.replica_manager.context.cluster_time().expiry;
         let image = self.replica_manager.context.image();
         let topic_exists = |id| image.topics().by_id(id).is_some();
 

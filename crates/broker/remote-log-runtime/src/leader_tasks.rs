@@ -388,7 +388,7 @@ impl TieringWorker {
 
         let context = &self.replica_manager.context;
         let plan = remote_log::plan_tiering(
-            context.clock.wall_time(),
+            context.cluster_time().expiry,
             context.node_id,
             &policy,
             &local,
@@ -568,7 +568,7 @@ impl TieringWorker {
         indexes: &Indexes,
     ) -> Result<RemoteSegment, TieringError> {
         let context = &self.replica_manager.context;
-        let now = context.clock.wall_time();
+        let now = context.cluster_time().stamp;
         let id = Uuid::random(&mut context.secret_rng.lock());
         let epochs = local
             .epoch_history
@@ -611,7 +611,7 @@ impl TieringWorker {
         let finished = RemoteLogMetadataEvent::SegmentUpdated {
             id: segment.id,
             broker: segment.broker,
-            event_time: self.replica_manager.context.clock.wall_time(),
+            event_time: self.replica_manager.context.cluster_time().stamp,
             custom_metadata: None,
             state: SegmentState::CopyFinished,
         };
@@ -669,7 +669,7 @@ impl TieringWorker {
         events: &[RemoteLogMetadataEvent],
         definition: Option<&str>,
     ) -> Result<(), TieringError> {
-        let now_ms = self.replica_manager.context.clock.wall_time().0;
+        let now_ms = self.replica_manager.context.cluster_time().stamp.0;
         self.topic
             .write_events(&self.remote_logs, tp, events, definition, now_ms)
             .await

@@ -85,7 +85,7 @@ impl TieringWorker {
                     custom_metadata: Some(custom_metadata_referencing(old_tp, &segment)),
                     ..segment
                 };
-                let now = context.clock.wall_time();
+                let now = context.cluster_time().stamp;
                 adoptions.extend(RemoteLogMetadataEvent::adoption(adopted, now));
             }
 
@@ -105,7 +105,7 @@ impl TieringWorker {
             RemoteLogMetadataEvent::SegmentUpdated {
                 id,
                 broker: context.node_id,
-                event_time: context.clock.wall_time(),
+                event_time: context.cluster_time().stamp,
                 custom_metadata: Some(custom_metadata_of_transfer()),
                 state,
             }
@@ -115,7 +115,7 @@ impl TieringWorker {
     pub(super) fn deletion_event(&self, state: DeletionState) -> RemoteLogMetadataEvent {
         RemoteLogMetadataEvent::Deleted {
             broker: self.replica_manager.context.node_id,
-            event_time: self.replica_manager.context.clock.wall_time(),
+            event_time: self.replica_manager.context.cluster_time().stamp,
             state,
         }
     }

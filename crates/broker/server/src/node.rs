@@ -4,6 +4,7 @@ mod auto_balancing;
 mod background_requests;
 mod broker_liveness;
 mod build;
+mod clock_checks;
 mod connection_limits;
 mod dirs;
 mod disk_reports;

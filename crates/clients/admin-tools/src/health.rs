@@ -1,6 +1,7 @@
 //! Cluster health checks. Each problem is reported with its cause and a suggested fix.
 
 mod certificates;
+mod clocks;
 mod findings;
 mod mirrors;
 mod missing_brokers;
@@ -51,7 +52,7 @@ impl ClusterHealth {
 }
 
 /// Checks the health of brokers, controllers and partitions. Leaves out what should not block an operation: advisory
-/// problems, and a lack of brokers or voters, which only a restart or a resize can fix.
+/// problems, wrong clocks, and a lack of brokers or voters, which only a restart or a resize can fix.
 ///
 /// # Errors
 /// Fails if no broker responds.
@@ -103,6 +104,8 @@ async fn check_cluster(admin: &Admin, purpose: Purpose) -> Result<ClusterHealth,
     problems.extend(unfenced_broker_problems(&facts));
 
     if purpose == Purpose::Report {
+        problems.extend(facts.clock_problems.iter().cloned());
+
         let quorum = quorum.as_ref();
         problems.extend(quorum.and_then(two_voters_problem));
         problems.extend(

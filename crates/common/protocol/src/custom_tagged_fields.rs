@@ -59,6 +59,10 @@ pub const CERTIFICATE_EXPIRY_TAG: u32 = 10_140;
 /// DescribeLogDirs request with [`REPLICA_STATUS_TAG`]. The value is the reason as UTF-8.
 pub const REFUSED_SECURITY_CHANGE_TAG: u32 = 10_141;
 
+/// The tag for a broker's [`ClockProblem`](crate::clock_problem::ClockProblem), if it has one, in the response to a
+/// DescribeLogDirs request with [`REPLICA_STATUS_TAG`].
+pub const CLOCK_PROBLEM_TAG: u32 = 10_147;
+
 /// The tag of an AssignReplicasToDirs request in which a broker reports which of its disks are full, and how long
 /// their syncs take. The encoding is defined in crates/kraft/controller/src/disk_report.rs.
 pub const DISK_REPORT_TAG: u32 = 10_111;
@@ -133,6 +137,10 @@ pub const NODE_VERSION_TAG: u32 = 10_071;
 /// The tag with which a client asks for the active controller's `default.replication.factor`, by setting it with an
 /// empty value in a DescribeQuorum request. The response has it, as an `int16`, if the controller's file sets one.
 pub const DEFAULT_REPLICATION_FACTOR_TAG: u32 = 10_072;
+
+/// The tag with which a broker asks for another's clock, by setting it with an empty value in a DescribeCluster request.
+/// The value in the response is the wall-clock time in milliseconds, as an `int64`.
+pub const NODE_CLOCK_TAG: u32 = 10_075;
 
 /// The tag with which a client asks for a broker's recent traffic, latency, lag and disk usage. In a DescribeCluster
 /// request, the value is the length of the period in ms, as an `int64`. The value in the response is a

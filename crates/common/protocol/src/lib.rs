@@ -7,6 +7,7 @@
 #[rustfmt::skip]
 mod api_key;
 pub mod broker_history;
+pub mod clock_problem;
 pub mod consumer_protocol;
 pub mod custom_tagged_fields;
 pub mod frame;

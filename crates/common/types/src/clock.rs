@@ -26,6 +26,27 @@ impl Timestamp {
     }
 }
 
+/// The wall-clock time as far as a cluster's clocks agree on it. Stored data ages by this time, and never by a node's
+/// own clock. Both fields equal that clock while it agrees with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterTime {
+    /// The time by which data is deleted. One fast clock cannot advance it.
+    pub expiry: Timestamp,
+    /// The time that is stored with data, and from which its age is counted. One slow clock cannot set it back.
+    pub stamp: Timestamp,
+}
+
+impl ClusterTime {
+    /// Returns the time of a cluster whose clocks all show `time`.
+    #[must_use]
+    pub const fn agreed(time: Timestamp) -> ClusterTime {
+        ClusterTime {
+            expiry: time,
+            stamp: time,
+        }
+    }
+}
+
 /// Monotonic time in nanoseconds since the node started. Used for deadlines; never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct MonotonicTime(pub u64);

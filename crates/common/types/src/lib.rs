@@ -14,7 +14,7 @@ mod rng;
 mod uuid;
 
 pub use api_error::ApiError;
-pub use clock::{Clock, MonotonicTime, Timestamp};
+pub use clock::{Clock, ClusterTime, MonotonicTime, Timestamp};
 pub use collect::CollectMap;
 pub use error_code::ErrorCode;
 pub use ids::{

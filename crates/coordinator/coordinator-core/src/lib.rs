@@ -34,6 +34,6 @@ pub mod testing;
 pub use deadlines::Deadlines;
 pub use shard::{BatchKind, Shard, StagedBatch};
 pub use state_machine::{
-    CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, ReadyResponse, RecordOrigin,
-    StateMachine, TransactionEnd, TransactionOutcome,
+    ClockCorrection, CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, ReadyResponse,
+    RecordOrigin, StateMachine, TransactionEnd, TransactionOutcome,
 };

@@ -1,7 +1,7 @@
 //! The interface between a coordinator's state machine and its shard: the inputs of an operation, and its effects.
 
 use std::fmt;
-use types::{ApiError, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{ApiError, ClusterTime, MonotonicTime, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Identifies a request that is waiting for its response. The coordinator runtime assigns the ID, which is unique
 /// within one partition's `Shard`.
@@ -22,8 +22,45 @@ pub struct ReadyResponse<R> {
 pub struct CurrentTime {
     /// Monotonic time, for deadlines.
     pub monotonic: MonotonicTime,
-    /// Wall-clock time, for timestamps in records.
+    /// The node's own wall-clock time. Stored state ages by [`CurrentTime::cluster`] instead.
     pub wall: Timestamp,
+    /// How the cluster's time differs from `wall`.
+    pub correction: ClockCorrection,
+}
+
+impl CurrentTime {
+    /// Returns the time by which stored state ages.
+    #[must_use]
+    pub fn cluster(self) -> ClusterTime {
+        ClusterTime {
+            expiry: self.wall.plus_millis(self.correction.expiry_ms),
+            stamp: self.wall.plus_millis(self.correction.stamp_ms),
+        }
+    }
+}
+
+/// The difference between a node's wall clock and the [`ClusterTime`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockCorrection {
+    expiry_ms: i64,
+    stamp_ms: i64,
+}
+
+impl ClockCorrection {
+    /// The correction of a clock that agrees with the others.
+    pub const NONE: ClockCorrection = ClockCorrection {
+        expiry_ms: 0,
+        stamp_ms: 0,
+    };
+
+    /// Returns the correction that turns `wall` into `cluster`.
+    #[must_use]
+    pub fn between(wall: Timestamp, cluster: ClusterTime) -> ClockCorrection {
+        ClockCorrection {
+            expiry_ms: cluster.expiry.millis_since(wall),
+            stamp_ms: cluster.stamp.millis_since(wall),
+        }
+    }
 }
 
 /// Identifies a transaction within a partition: the producer ID and epoch.

@@ -86,6 +86,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
     let mut now = CurrentTime {
         monotonic: MonotonicTime(0),
         wall: Timestamp(1_700_000_000_000),
+        correction: crate::ClockCorrection::NONE,
     };
     let mut shard = Shard::new(script.new_machine());
     shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
@@ -110,6 +111,7 @@ pub fn run_random_steps<S: TestDriver>(script: &mut S, seed: u64, steps: usize) 
                 now = CurrentTime {
                     monotonic: now.monotonic.plus_millis(ms),
                     wall: now.wall.plus_millis(ms),
+                    correction: crate::ClockCorrection::NONE,
                 };
                 shard.tick(now);
                 assert!(

@@ -398,6 +398,7 @@ mod tests {
     const NOW: CurrentTime = CurrentTime {
         monotonic: MonotonicTime(1),
         wall: Timestamp(7),
+        correction: coordinator_core::ClockCorrection::NONE,
     };
 
     fn total_rebalance_bytes(histories: &RebalanceHistories) -> usize {

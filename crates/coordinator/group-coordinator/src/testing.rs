@@ -104,6 +104,7 @@ impl Harness {
         let now = CurrentTime {
             monotonic: MonotonicTime(1),
             wall: Timestamp(1_000_000),
+            correction: coordinator_core::ClockCorrection::NONE,
         };
         shard.finish_loading(now, Offset::ZERO, Offset::ZERO);
         Self {
@@ -235,6 +236,7 @@ impl Harness {
             self.now = CurrentTime {
                 monotonic: next.max(self.now.monotonic),
                 wall,
+                correction: coordinator_core::ClockCorrection::NONE,
             };
             self.shard.tick(self.now);
             self.commit_staged_batches();

@@ -651,8 +651,8 @@ fn snapshot_record(
         leader_epoch: summary.leader_epoch,
         start_offset: summary.start,
         delivery_complete_count: summary.complete_count,
-        create_timestamp: now.wall.0,
-        write_timestamp: now.wall.0,
+        create_timestamp: now.cluster().stamp.0,
+        write_timestamp: now.cluster().stamp.0,
         state_batches: batches.iter().map(batch_to_snapshot).collect(),
         ..ShareSnapshotValue::default()
     };

@@ -157,7 +157,7 @@ impl TransactionShardState {
             entry.partitions.clear();
         }
 
-        entry.updated_at = now.wall;
+        entry.updated_at = now.cluster().stamp;
         entry.state = match outcome {
             TransactionOutcome::Commit => State::PrepareCommit,
             TransactionOutcome::Abort => State::PrepareAbort,
@@ -237,7 +237,7 @@ impl TransactionShardState {
 
         entry.partitions.clear();
         entry.retry_markers_at = None;
-        entry.updated_at = now.wall;
+        entry.updated_at = now.cluster().stamp;
 
         self.store_entry(id, entry, effects);
         self.process_waiting_requests(now, id, effects);

@@ -87,7 +87,7 @@ impl TransactionShardState {
             return TxnReply::NeedsProducerId;
         };
 
-        let entry = TransactionMetadata::new(producer_id, init.timeout_ms, now.wall);
+        let entry = TransactionMetadata::new(producer_id, init.timeout_ms, now.cluster().stamp);
         TxnReply::Producer(self.store_entry(&init.id, entry, effects))
     }
 
@@ -129,7 +129,7 @@ impl TransactionShardState {
             previous_id,
             started_at: Timestamp::NONE,
             waiting_requests: entry.waiting_requests.clone(),
-            ..TransactionMetadata::new(id, init.timeout_ms, now.wall)
+            ..TransactionMetadata::new(id, init.timeout_ms, now.cluster().stamp)
         };
         TxnReply::Producer(self.store_entry(&init.id, entry, effects))
     }

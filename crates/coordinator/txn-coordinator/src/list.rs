@@ -74,7 +74,7 @@ impl TransactionShardState {
         for (id, entry) in &self.entries {
             let has_transaction = entry.state == State::Ongoing || entry.state.is_prepared();
             if has_transaction
-                || now.wall.millis_since(entry.updated_at) < self.settings.expiration_ms
+                || now.cluster().expiry.millis_since(entry.updated_at) < self.settings.expiration_ms
             {
                 continue;
             }

@@ -153,7 +153,7 @@ fn with_partitions(
     }
 
     entry.state = State::Ongoing;
-    entry.updated_at = now.wall;
+    entry.updated_at = now.cluster().stamp;
     entry.client_version = add.client_version;
     entry
 }

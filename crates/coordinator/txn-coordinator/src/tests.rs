@@ -37,6 +37,7 @@ impl TxnFixture {
         let now = CurrentTime {
             monotonic: MonotonicTime(1),
             wall: Timestamp(1_000_000),
+            correction: coordinator_core::ClockCorrection::NONE,
         };
         let mut world = TxnFixture {
             shard: Shard::new(TransactionShardState::new(Settings::default(), version)),
@@ -246,6 +247,7 @@ impl TxnFixture {
         self.now = CurrentTime {
             monotonic: self.now.monotonic.plus_millis(ms),
             wall: self.now.wall.plus_millis(ms),
+            correction: coordinator_core::ClockCorrection::NONE,
         };
         let now = self.now;
         self.shard.tick(now);
@@ -700,6 +702,27 @@ fn idle_transactional_id_expires_but_active_one_does_not() {
             .last()
             .is_some_and(|record| record.value.is_none() && &*record.id == "idle")
     );
+}
+
+#[test]
+fn transactional_id_ages_by_the_clusters_time() {
+    let month = 30 * 86_400_000;
+    let mut world = TxnFixture::new(2);
+    let run_with_clock_error = |world: &mut TxnFixture, error_ms: i64| {
+        let agreed = types::ClusterTime::agreed(Timestamp(2 * month));
+        world.now.wall = agreed.stamp.plus_millis(error_ms);
+        world.now.correction = coordinator_core::ClockCorrection::between(world.now.wall, agreed);
+    };
+
+    run_with_clock_error(&mut world, -month);
+    world.init_producer_id("tx", None).unwrap();
+
+    run_with_clock_error(&mut world, month);
+    let now = world.now;
+    world
+        .shard
+        .run_operation(|ids, effects| ids.expire_idle_ids(now, effects));
+    assert_eq!(world.shard.state_machine().entries().count(), 1);
 }
 
 #[test]

@@ -16,6 +16,7 @@ const BYTES_MAX: i64 = 1_024;
 const NOW: CurrentTime = CurrentTime {
     monotonic: MonotonicTime(1),
     wall: Timestamp(1_000_000),
+    correction: coordinator_core::ClockCorrection::NONE,
 };
 
 /// A transaction coordinator whose log commits records immediately and then discards them.

@@ -8,6 +8,7 @@ use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::batch_encoding::encode_records;
 use crate::event_queue::{QuorumEvent, ResponseCallback, SharedRecords};
 use crate::executed_requests::ExecutedRequests;
+use crate::leader_clock::LeaderClock;
 use crate::local_state::{QUORUM_STATE_FILE, mark_caught_up};
 use crate::names::{AUTO_JOINED_MARKER_FILE, METADATA_TOPIC};
 use crate::publisher::CommittedEntries;
@@ -130,7 +131,8 @@ impl MetadataQuorum {
         can_resign
     }
 
-    fn has_other_voters(&self) -> bool {
+    /// Returns whether the quorum has a voter other than this node.
+    pub fn has_other_voters(&self) -> bool {
         let status = self.status.load();
         status.voters.iter().any(|voter| voter.node != self.node)
     }
@@ -447,6 +449,10 @@ impl MetadataQuorum {
             self.activity.appended_records.add(record_count);
         } else {
             self.activity.fetched_records.add(record_count);
+
+            let leader_clock =
+                LeaderClock::from_batches(&inner.quorum, bytes, self.deps.clock.monotonic());
+            *self.leader_clock.lock() = leader_clock.filter(|clock| clock.node != self.node);
 
             let entries = decode_entries(bytes).map_err(|reason| self.read_error(reason))?;
             inner.pending.extend(entries);

@@ -25,6 +25,7 @@ mod event_queue;
 mod executed_requests;
 mod handlers;
 mod known_damage;
+mod leader_clock;
 mod load;
 mod local_state;
 mod names;
@@ -83,6 +84,7 @@ pub use controller_client::{
 };
 pub use executed_requests::{RequestAttempt, unknown_outcome_error};
 pub use handlers::ResponseFuture;
+pub use leader_clock::LeaderClock;
 pub use load::{LoadedMetadata, MetadataDirState, load};
 pub use names::{METADATA_DIR, METADATA_TOPIC};
 pub use nodes::NodeAddressBook;
@@ -152,6 +154,8 @@ pub struct MetadataQuorum {
     has_been_voter: AtomicBool,
     /// Notified when the leader in `status` changes or becomes unknown.
     leader_changed: Notify,
+    /// See [`MetadataQuorum::take_leader_clock`].
+    leader_clock: Mutex<Option<LeaderClock>>,
     peer_failures: PeerFailures,
     activity: QuorumActivity,
     failed: OnceLock<DiskError>,
@@ -224,6 +228,7 @@ impl MetadataQuorum {
             status: ArcSwap::from_pointee(status),
             has_been_voter: AtomicBool::new(false),
             leader_changed: Notify::new(),
+            leader_clock: Mutex::new(None),
             peer_failures: PeerFailures::default(),
             activity: QuorumActivity::new(deps.clock.monotonic()),
             failed: OnceLock::new(),
@@ -579,6 +584,11 @@ impl MetadataQuorum {
         self.status
             .load()
             .with_leader_caught_up_at(self.node, self.deps.clock.wall_time())
+    }
+
+    /// Returns the active controller's clock, if a batch has arrived from it since the last call.
+    pub fn take_leader_clock(&self) -> Option<LeaderClock> {
+        self.leader_clock.lock().take()
     }
 
     /// Returns the counts of this node's work in the quorum.

@@ -22,7 +22,7 @@ use raft::{ElectionState, EpochEnd, LogEpochs, Quorum, Settings, SnapshotId, Vot
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use types::{LeaderEpoch, NegativeControl, NodeId, Offset, Uuid};
+use types::{LeaderEpoch, NegativeControl, NodeId, Offset, Timestamp, Uuid};
 
 /// The state loaded from the metadata log at startup.
 pub struct LoadedMetadata {
@@ -51,6 +51,20 @@ pub struct LoadedMetadata {
     pub bootstrap: Vec<VersionedRecord>,
     /// For a static quorum, the voters at the time of the last election that this node saw.
     pub(crate) last_static_voters: Vec<NodeId>,
+}
+
+impl LoadedMetadata {
+    /// Returns the latest timestamp in the snapshot and the log after it, or `None` if they have none.
+    #[must_use]
+    pub fn latest_timestamp(&self) -> Option<Timestamp> {
+        let records = self.uncommitted_records.iter();
+
+        records
+            .map(|(provenance, _)| provenance.timestamp)
+            .chain([self.image.provenance().timestamp])
+            .filter(|time| time.0 > 0)
+            .max()
+    }
 }
 
 /// The state of the metadata directory at startup.

@@ -71,7 +71,7 @@ struct RetainedSnapshot {
 
 impl MetadataQuorum {
     /// Writes a snapshot if enough bytes or time have accumulated since the last one, or if it replaces a damaged part
-    /// of the log. Then applies retention.
+    /// of the log. Then applies retention as of `expiry_time`.
     ///
     /// Works on a cheap clone of the published image, so the quorum keeps running during the write. Only one thread
     /// calls this. Each step that can wait for the disk is a separate operation in `operations`, so that a large
@@ -79,6 +79,7 @@ impl MetadataQuorum {
     pub fn snapshot_if_due(
         &self,
         now: Timestamp,
+        expiry_time: Timestamp,
         policy: &SnapshotConfig,
         operations: &OperationTracker,
     ) -> Result<(), LogError> {
@@ -118,7 +119,7 @@ impl MetadataQuorum {
             operations.track(|| self.delete_damaged_log(now, id))?;
         }
 
-        operations.track(|| self.apply_retention(now, policy))
+        operations.track(|| self.apply_retention(now, expiry_time, policy))
     }
 
     /// Writes a snapshot of `image`. Returns false, and leaves no file, if there is not enough disk space.
@@ -167,7 +168,12 @@ impl MetadataQuorum {
     /// Applies retention. As long as the size or time limit is exceeded, deletes the oldest snapshot, along with the
     /// log segments that lie entirely before the next snapshot. The latest snapshot and the log after it are always
     /// kept, so the node can restart after a crash at any point.
-    fn apply_retention(&self, now: Timestamp, policy: &SnapshotConfig) -> Result<(), LogError> {
+    fn apply_retention(
+        &self,
+        now: Timestamp,
+        expiry_time: Timestamp,
+        policy: &SnapshotConfig,
+    ) -> Result<(), LogError> {
         let snapshots = self.snapshots()?;
         let mut retained = snapshots.as_slice();
 
@@ -175,7 +181,7 @@ impl MetadataQuorum {
             let snapshot_bytes: u64 = retained.iter().map(|snapshot| snapshot.bytes).sum();
             let log_bytes = self.inner.lock().log.size_bytes();
             let is_too_large = policy.exceeds_retention_bytes(log_bytes + snapshot_bytes);
-            if !is_too_large && !self.is_snapshot_expired(oldest.id, now, policy)? {
+            if !is_too_large && !self.is_snapshot_expired(oldest.id, expiry_time, policy)? {
                 break;
             }
 

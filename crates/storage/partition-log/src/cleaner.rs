@@ -86,6 +86,8 @@ pub struct CleaningPlan {
     pub(crate) dir: PartitionDirPath,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) now: Timestamp,
+    /// The time from which new delete horizons are counted.
+    pub(crate) horizons_from: Timestamp,
     pub(crate) source_segments: Vec<SourceSegment>,
     /// The first dirty offset.
     pub(crate) first_dirty_offset: Offset,
@@ -101,6 +103,16 @@ pub struct CleaningPlan {
 }
 
 impl CleaningPlan {
+    /// Counts new delete horizons from `time` instead of the time of the plan. That time may be held back, and a horizon
+    /// that was counted from it would pass as soon as it has caught up.
+    #[must_use]
+    pub fn with_horizons_from(self, time: Timestamp) -> CleaningPlan {
+        CleaningPlan {
+            horizons_from: time,
+            ..self
+        }
+    }
+
     /// Returns the exclusive end offset of the range to compact.
     #[must_use]
     pub fn end_offset(&self) -> Offset {
@@ -523,7 +535,7 @@ impl<'a> CompactionRun<'a> {
         let horizon = DeleteHorizon {
             timestamp: self
                 .plan
-                .now
+                .horizons_from
                 .plus_millis(self.plan.config.delete_retention_ms),
             applies_without_tombstones: is_obsolete_marker,
         };

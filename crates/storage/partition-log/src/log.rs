@@ -125,6 +125,8 @@ pub struct Log {
     remote_end_offset: Offset,
     /// Whether retention keeps uploaded segments too, because this node cannot read from tiered storage.
     keeps_uploaded_segments: bool,
+    /// The most by which the clock that sets the files' modification times is known to have been behind.
+    file_clock_lag_ms: u64,
     log_end: Offset,
     recovery_point: Offset,
     /// Read this with [`Log::synced_offset`], because it can be below the recovery point.

@@ -761,11 +761,12 @@ impl Segment {
     }
 
     /// Returns the time from which a segment's age is measured: its largest timestamp, or its modification time if the
-    /// records have no timestamps.
+    /// records have no timestamps. That time comes from a clock that may have been `clock_lag_ms` behind.
     pub(crate) fn largest_timestamp(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
+        clock_lag_ms: u64,
     ) -> Result<Timestamp, ReadError> {
         let newest = self.max_timestamp(disk, dir)?.timestamp;
         if newest.0 >= 0 {
@@ -776,7 +777,9 @@ impl Segment {
         let modified_time = disk
             .modified_time(&log)
             .map_err(DiskError::context("read the modification time of", &log))?;
-        Ok(modified_time)
+        Ok(Timestamp(
+            modified_time.0.saturating_add_unsigned(clock_lag_ms),
+        ))
     }
 
     /// Returns the max timestamp of the first batch, or `None` for an empty segment.

@@ -10,11 +10,12 @@ use group_coordinator::settings::{
 };
 use group_coordinator::{GroupCounts, GroupShardState, Record, Settings};
 use metadata::MetadataImage;
+use node_context::ClusterClock;
 use parking_lot::Mutex;
 use partition::PartitionRegistry;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, HardLimit, Metrics};
-use types::{Clock, SeededRng, Uuid};
+use types::{SeededRng, Uuid};
 
 impl CoordinatorStateMachine for GroupShardState {
     const TOPIC: &'static str = "__consumer_offsets";
@@ -76,7 +77,7 @@ pub type GroupCoordinator = Coordinator<GroupShardState>;
 impl GroupCoordinator {
     /// Creates the group coordinator with the given settings.
     pub fn new_group_coordinator(
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,

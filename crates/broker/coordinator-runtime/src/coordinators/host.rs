@@ -8,9 +8,11 @@ use super::state_machine::{CoordinatorStateMachine, ReplyReceiver};
 use super::{PostCommitQueue, load};
 use crate::deadline::AtomicDeadline;
 use coordinator_core::{
-    BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine,
+    BatchKind, ClockCorrection, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch,
+    StateMachine,
 };
 use metadata::MetadataImage;
+use node_context::ClusterClock;
 use parking_lot::{Mutex, MutexGuard};
 use partition::partition::{HighWatermarkListener, Partition, WakeupSignal, end_batch};
 use pending_high_watermark::PendingHighWatermark;
@@ -21,7 +23,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, atomic};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, TopicPartition, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Offset, TopicPartition, Uuid};
 
 /// A request that waits for its reply.
 struct ReplyWaiter<M: StateMachine> {
@@ -88,7 +90,7 @@ pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
     created_at: MonotonicTime,
-    clock: Arc<dyn Clock>,
+    clock: Arc<ClusterClock>,
     metrics: Arc<Metrics>,
     inner: Mutex<ShardRuntimeInner<M>>,
     /// The metadata changes not yet applied to the state machine. They have their own lock, so that publishing metadata
@@ -197,7 +199,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     pub(super) fn new(
         partition: Arc<Partition>,
         epoch: LeaderEpoch,
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         metrics: Arc<Metrics>,
         action_queue: Arc<PostCommitQueue<M>>,
         image: MetadataImage,
@@ -260,10 +262,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             let inner = &mut *guard.inner;
 
             if let ShardState::Open(shard) = &mut inner.state {
-                let now = CurrentTime {
-                    monotonic: self.clock.monotonic(),
-                    wall: self.clock.wall_time(),
-                };
+                let now = current_time(&self.clock);
                 shard.on_high_watermark(offset);
                 self.record_commit_latency(&mut inner.uncommitted_batches, offset);
 
@@ -666,6 +665,18 @@ impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
     }
 }
 
+/// Reads the clocks for one operation of a state machine.
+pub(super) fn current_time(clock: &ClusterClock) -> CurrentTime {
+    let monotonic = clock.monotonic();
+    let wall = clock.own_wall_time();
+
+    CurrentTime {
+        monotonic,
+        wall,
+        correction: ClockCorrection::between(wall, clock.time_at(monotonic, wall)),
+    }
+}
+
 /// Encodes a staged batch as a record batch, or as a control batch if it ends a transaction.
 fn encode_batch<M: CoordinatorStateMachine>(
     batch: &StagedBatch<M::Record>,
@@ -679,14 +690,14 @@ fn encode_batch<M: CoordinatorStateMachine>(
             transactional: true,
             ..BatchOptions::default()
         },
-        BatchKind::End(end) => return end_batch(end, now.wall),
+        BatchKind::End(end) => return end_batch(end, now.cluster().stamp),
     };
 
     let mut builder = BatchBuilder::new(options);
     for record in &batch.records {
         let (key, value) = M::encode(record);
         builder.append(&NewRecord {
-            timestamp: now.wall,
+            timestamp: now.cluster().stamp,
             key: Some(&key),
             value: value.as_deref(),
             ..NewRecord::default()

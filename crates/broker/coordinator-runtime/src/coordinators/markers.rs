@@ -142,7 +142,7 @@ fn write_marker(
 
     let manager = &coordinators.replica_manager;
     let partition = manager.partition_by_name(&marker.topic, marker.partition)?;
-    let now = coordinators.context.clock.wall_time();
+    let now = coordinators.context.cluster_time().stamp;
 
     let awaited = partition.append_marker(marker.end, marker.is_epoch_bumped, now)?;
     Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)))

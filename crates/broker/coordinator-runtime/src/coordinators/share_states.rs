@@ -6,12 +6,13 @@ use crate::error::InternalTopicError;
 use config::{NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::MetadataImage;
+use node_context::ClusterClock;
 use partition::PartitionRegistry;
 use share_coordinator::coordinator::Settings;
 use share_coordinator::{Record, ShareStates};
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
-use types::{Clock, Uuid};
+use types::Uuid;
 
 impl CoordinatorStateMachine for ShareStates {
     const TOPIC: &'static str = "__share_group_state";
@@ -49,7 +50,7 @@ pub type ShareCoordinator = Coordinator<ShareStates>;
 impl ShareCoordinator {
     /// Creates the share coordinator with the given settings.
     pub fn new_share_coordinator(
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,

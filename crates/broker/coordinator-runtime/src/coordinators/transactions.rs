@@ -6,12 +6,13 @@ use crate::error::InternalTopicError;
 use config::{NodeConfig, keys};
 use coordinator_core::{CurrentTime, Effects};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
+use node_context::ClusterClock;
 use partition::PartitionRegistry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use txn_coordinator::{Record, Settings, State, TimedOutTransaction, TransactionShardState};
-use types::{Clock, Uuid};
+use types::Uuid;
 
 impl CoordinatorStateMachine for TransactionShardState {
     const TOPIC: &'static str = "__transaction_state";
@@ -67,7 +68,7 @@ pub type TransactionCoordinator = Coordinator<TransactionShardState>;
 impl TransactionCoordinator {
     /// Creates the transaction coordinator with the given settings.
     pub fn new_txn_coordinator(
-        clock: Arc<dyn Clock>,
+        clock: Arc<ClusterClock>,
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,
@@ -98,7 +99,7 @@ impl TransactionCoordinator {
             metrics.ids.set(state, count);
         }
 
-        let now = self.clock.wall_time();
+        let now = self.clock.own_wall_time();
         let mut oldest_start = now;
         self.collect_metrics(|transactions| {
             let starts = transactions

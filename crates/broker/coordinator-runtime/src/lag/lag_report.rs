@@ -114,7 +114,7 @@ async fn build_lag_report(
     count::compute_lag(coordinators, &mut lags, needs_exact_timestamp).await;
     let partitions: Vec<_> = lags.iter().map(|lag| report_entry(lag, &owners)).collect();
 
-    let now = coordinators.context.clock.wall_time();
+    let now = coordinators.context.cluster_time().stamp;
     let recent = if hidden_topics > 0 {
         // The recent totals include the hidden topics.
         GroupLagHistory::default()

@@ -151,7 +151,7 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
 
 /// Samples the lag of the groups that are due, and writes any history chunks that are full to the history topic.
 async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
-    let now = coordinators.context.clock.wall_time();
+    let now = coordinators.context.cluster_time().stamp;
     let GroupLagHistories(state) = &coordinators.lag_histories;
 
     let (due, unread_shards) = state.lock().find_due(coordinators, now);

@@ -508,7 +508,7 @@ impl PendingDeadLetter {
 
             let payload = payloads.remove(&offset).unwrap_or_default();
             batch.append(&NewRecord {
-                timestamp: coordinators.context.clock.wall_time(),
+                timestamp: coordinators.context.cluster_time().stamp,
                 key: payload.key.as_deref(),
                 value: payload.value.as_deref(),
                 headers: &payload.headers_with(&headers),
@@ -645,7 +645,7 @@ fn append(
         .replica_manager
         .partition_by_name(topic, index)?;
 
-    let policy = partition.produce_policy(coordinators.context.clock.wall_time());
+    let policy = partition.produce_policy(coordinators.context.cluster_time().stamp);
     let mut scratch = CompressionScratch::default();
     let batch = record::validate(batch, &policy, &mut scratch);
     let batch = batch.map_err(|rejection| ApiError::new(rejection.code, rejection.message))?;

@@ -325,7 +325,7 @@ fn initial_start_offset(
         ShareAutoOffsetReset::Latest => partition.latest_offset(epoch, settings.isolation)?,
         ShareAutoOffsetReset::Earliest => partition.earliest_offset(epoch)?,
         ShareAutoOffsetReset::ByDuration(duration_ms) => {
-            let now = coordinators.context.clock.wall_time();
+            let now = coordinators.context.cluster_time().expiry;
             let since = Timestamp(now.0.saturating_sub(duration_ms).max(0));
 
             match partition.offset_for_timestamp(since, epoch, settings.isolation)? {

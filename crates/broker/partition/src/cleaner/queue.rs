@@ -109,7 +109,7 @@ fn rank_dirty_logs(manager: &ReplicaManager, dir: usize) -> Vec<Weak<Partition>>
     for topic in topics {
         for partition in partitions_of(manager, topic) {
             if partition.log_dir_index() == dir {
-                partition.roll_if_compaction_overdue(manager.context.clock.wall_time());
+                partition.roll_if_compaction_overdue(manager.context.cluster_time().expiry);
             }
 
             if let Some(stats) = dirty_stats(manager, dir, &partition) {
@@ -141,7 +141,7 @@ fn dirty_stats(
         return None;
     }
 
-    let stats = partition.cleanable_stats(manager.context.clock.wall_time())?;
+    let stats = partition.cleanable_stats(manager.context.cluster_time().expiry)?;
 
     let budget = &manager.log_dirs[dir].space_budget;
     if manager

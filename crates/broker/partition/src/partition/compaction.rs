@@ -7,7 +7,7 @@ use partition_log::{
 };
 use replication::LeaderCompactionState;
 use std::sync::atomic::Ordering;
-use types::{ApiError, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
+use types::{ApiError, ClusterTime, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
 
 impl LockedPartitionState {
     /// Returns the offset below which the log is on disk. With `durability=pagecache`, this offset advances only when
@@ -41,7 +41,8 @@ impl LockedPartitionState {
     /// Returns the time from which compaction computes the age of records, or `None` if it must wait for the leader.
     fn compaction_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
         if let Some(leader_time) = self.replica.leader_wall_time(now, wall) {
-            return Some(leader_time);
+            // `wall` is the cluster's time, which the leader's clock must not advance.
+            return Some(leader_time.min(wall));
         }
 
         // A follower that has not heard from its leader removes no tombstones. Without a minimum compaction lag, its
@@ -118,9 +119,12 @@ impl Partition {
     }
 
     /// Returns a compaction plan, if there is anything to compact.
-    pub(crate) fn plan_cleaning(&self, wall: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
+    pub(crate) fn plan_cleaning(
+        &self,
+        time: ClusterTime,
+    ) -> Result<Option<CleaningPlan>, ReadError> {
         let mut state = self.lock();
-        let Some(now) = state.compaction_time(self.now(), wall) else {
+        let Some(now) = state.compaction_time(self.now(), time.expiry) else {
             return Ok(None);
         };
         if !state.is_open() {
@@ -129,7 +133,8 @@ impl Partition {
 
         let bound = self.cleanable_end_offset(&state);
         let removal_bound = state.tombstone_removal_bound();
-        state.log.plan_cleaning(now, bound, removal_bound)
+        let plan = state.log.plan_cleaning(now, bound, removal_bound)?;
+        Ok(plan.map(|plan| plan.with_horizons_from(time.stamp)))
     }
 
     /// Returns whether the plan's files may have been removed by topic deletion, retention or truncation.

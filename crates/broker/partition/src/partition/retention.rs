@@ -142,6 +142,11 @@ impl Partition {
         }
     }
 
+    /// Records that this machine's clock is `lag_ms` behind the cluster's time.
+    pub fn on_slow_clock(&self, lag_ms: u64) {
+        self.lock().log.on_slow_clock(lag_ms);
+    }
+
     /// Drops the state of producers that have been idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&self, now: MonotonicTime) {
         self.lock().log.expire_producers(now);

@@ -24,7 +24,9 @@ use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress, SharedLogDir};
 use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
-use node_context::{HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage};
+use node_context::{
+    ClusterClock, HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage,
+};
 use parking_lot::Mutex;
 use partition::{PartitionRegistry, Preloader, ReplicaManager};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -215,6 +217,7 @@ struct Subsystems {
     remote_log_manager: Option<Arc<RemoteLogManager>>,
     authentication: Arc<Authentication>,
     partitions: Arc<PartitionRegistry>,
+    cluster_clock: Arc<ClusterClock>,
     metrics: Arc<Metrics>,
 }
 
@@ -232,6 +235,11 @@ impl Subsystems {
         let metrics = Arc::clone(progress.metrics());
 
         let loaded = load_metadata(config, environment, progress, dirs, rng)?;
+        let cluster_clock = Arc::new(ClusterClock::new(
+            Arc::clone(clock),
+            loaded.latest_timestamp(),
+            environment.disabled_checks.trust_own_clock,
+        ));
         let partition_rng = SeededRng::new(rng.next_u64());
         let partitions = build_partitions(config, environment, progress, dirs, partition_rng);
 
@@ -246,7 +254,8 @@ impl Subsystems {
         let remote_log_manager = open_tiered_storage(config, environment).map_err(invalid)?;
         let peers = peer_connections(config, environment, &authentication);
         let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
-        let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
+        let coordinators =
+            CoordinatorParts::new(config, &cluster_clock, &partitions, &metrics, rng);
 
         let policies =
             MetadataDerivedSettings::new(config, clock, &peers, &replicas, settings, &metrics);
@@ -273,6 +282,7 @@ impl Subsystems {
             remote_log_manager,
             authentication,
             partitions,
+            cluster_clock,
             metrics,
         })
     }
@@ -299,6 +309,7 @@ impl Subsystems {
             cluster_id: dirs.cluster_id,
             config: Arc::clone(config),
             clock: Arc::clone(&environment.clock),
+            cluster_clock: self.cluster_clock,
             metrics: self.metrics,
             secret_rng: Mutex::new(SeededRng::new(rng.next_u64())),
             quorum: self.quorum,

@@ -6,6 +6,7 @@
 
 use super::background_requests::BackgroundRequests;
 use super::broker_liveness::BrokerLivenessWatches;
+use super::clock_checks::ClockChecks;
 use super::disk_reports::DiskReporter;
 use super::disk_stalls::DiskStallMonitor;
 use super::interval::IntervalTimer;
@@ -39,6 +40,7 @@ pub(super) struct HeartbeatThreadState {
     liveness_watches: BrokerLivenessWatches,
     disk_stalls: DiskStallMonitor,
     disk_reports: DiskReporter,
+    clock_checks: ClockChecks,
     controller_tasks: [(IntervalTimer, ControllerTask); 2],
     leader_rebalance: IntervalTimer,
 }
@@ -72,11 +74,16 @@ impl HeartbeatThreadState {
             0
         };
 
+        let mut requests = BackgroundRequests::default();
+        let mut clock_checks = ClockChecks::default();
+        clock_checks.tick(&broker.context, now, &mut requests);
+
         Self {
             controller_tasks,
+            clock_checks,
             leader_rebalance: IntervalTimer::new(now, rebalance_interval_ms),
             lifecycle: BrokerLifecycle::new(Arc::clone(&broker), registration, listeners),
-            requests: BackgroundRequests::default(),
+            requests,
             dir_assignment_token: Arc::default(),
             log_reports: LogReportSender::default(),
             liveness_watches: BrokerLivenessWatches::default(),
@@ -97,6 +104,8 @@ impl HeartbeatThreadState {
         self.disk_reports
             .tick(&self.broker, now, &mut self.requests);
         self.requests.poll_all();
+        self.clock_checks
+            .tick(&self.broker.context, now, &mut self.requests);
 
         self.lifecycle.step(
             now,
@@ -113,7 +122,7 @@ impl HeartbeatThreadState {
     /// Runs the active controller's periodic tasks. A task that finds the quorum busy is retried on the next tick.
     fn run_controller_tasks(&mut self, now: MonotonicTime) -> Result<(), ApiError> {
         let quorum = &self.broker.context.quorum;
-        let wall_time = self.broker.context.clock.wall_time();
+        let expiry_time = self.broker.context.cluster_time().expiry;
 
         quorum.fence_brokers()?;
         recover_partitions(&self.broker, now)?;
@@ -123,7 +132,7 @@ impl HeartbeatThreadState {
                 continue;
             }
 
-            let has_run = quorum.try_append(|controller| task(controller, wall_time))?;
+            let has_run = quorum.try_append(|controller| task(controller, expiry_time))?;
             if !has_run {
                 timer.retry_on_next_tick(now);
             }

@@ -14,7 +14,7 @@ use raft_runtime::SnapshotConfig;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use telemetry::{HardLimit, RequestKind};
-use types::{MonotonicTime, Timestamp};
+use types::{ClusterTime, MonotonicTime, Timestamp};
 
 /// How often the data in the write-ahead log is synced in the segments, if there are few. This limits how much data
 /// crash recovery has to read again.
@@ -30,6 +30,9 @@ const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
 
 /// How often cold reads may displace another share of the page cache.
 const CACHE_ALLOWANCE_INTERVAL_MS: i64 = 300_000;
+
+/// How often the logs are told that this machine's clock is behind, while it is.
+const SLOW_CLOCK_INTERVAL_MS: i64 = 1_000;
 
 /// The minimum interval between checks for expired producer IDs.
 const PRODUCER_EXPIRATION_MIN_INTERVAL_MS: i64 = 500;
@@ -99,6 +102,7 @@ pub(crate) struct HousekeepingState {
     is_starting: bool,
     started_at: MonotonicTime,
     retention: IntervalTimer,
+    slow_clock_interval: IntervalTimer,
     producers_expired_at: MonotonicTime,
     hw_checkpoint_interval: IntervalTimer,
     recovery_points: IntervalTimer,
@@ -122,6 +126,7 @@ impl HousekeepingState {
             is_starting: !broker.context.was_ever_unfenced(),
             started_at: now,
             retention: every(keys::LOG_RETENTION_CHECK_INTERVAL_MS),
+            slow_clock_interval: IntervalTimer::new(now, SLOW_CLOCK_INTERVAL_MS),
             producers_expired_at: now,
             hw_checkpoint_interval: every(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS),
             recovery_points: every(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS),
@@ -153,7 +158,7 @@ impl HousekeepingState {
         self.checkpoint_if_due(now, wall);
         self.release_memory_if_due(now);
         self.request_paced_work(now);
-        self.expire_data_if_due(now, wall);
+        self.expire_data_if_due(now, self.broker.context.cluster_time());
     }
 
     /// Measures the free disk space, and retries the logs and topics that could not be opened or created.
@@ -232,10 +237,14 @@ impl HousekeepingState {
     }
 
     /// Enforces retention, and expires idle producers and stray replicas, each if it is due.
-    fn expire_data_if_due(&mut self, now: MonotonicTime, wall: Timestamp) {
+    fn expire_data_if_due(&mut self, now: MonotonicTime, time: ClusterTime) {
         let is_retention_due = self.retention.is_due(now);
+        if self.slow_clock_interval.is_due(now) || is_retention_due {
+            self.correct_file_times();
+        }
+
         if is_retention_due {
-            self.enforce_retention(now, wall);
+            self.enforce_retention(now, time.expiry);
             self.producers_expired_at = now;
         }
         self.maybe_expire_producers(now);
@@ -244,7 +253,22 @@ impl HousekeepingState {
         if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
             let config = &self.broker.context.config;
             let retention_ms = config.get(keys::THALWEG_STRAY_REPLICA_RETENTION_MS);
-            partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
+            partitions.expire_strays(time, now.since(self.started_at), retention_ms);
+        }
+    }
+
+    /// Tells the logs how far this machine's clock is behind, if it is, because it sets the times of their files.
+    fn correct_file_times(&self) {
+        let context = &self.broker.context;
+        let wall = context.clock.wall_time();
+        let time = context
+            .cluster_clock
+            .time_at(context.clock.monotonic(), wall);
+
+        if let Ok(lag_ms @ 1..) = u64::try_from(time.stamp.millis_since(wall)) {
+            for partition in &self.broker.replica_manager.partitions.all() {
+                partition.on_slow_clock(lag_ms);
+            }
         }
     }
 
@@ -340,20 +364,24 @@ impl HousekeepingState {
             .find(|handle| handle.dir.path() == context.config.metadata_log_dir)
             .expect("the metadata directory should be one of the node's log directories");
 
-        let result = context
-            .quorum
-            .snapshot_if_due(wall, &policy, &handle.maintenance);
+        let expiry_time = context.cluster_time().expiry;
+        let result =
+            context
+                .quorum
+                .snapshot_if_due(wall, expiry_time, &policy, &handle.maintenance);
         if let Err(error) = result {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 
-    fn enforce_retention(&self, now: MonotonicTime, wall: Timestamp) {
+    fn enforce_retention(&self, now: MonotonicTime, expiry_time: Timestamp) {
         let manager = &self.broker.replica_manager;
 
         for partition in manager.partitions.all() {
             let maintenance = &manager.log_dirs[partition.log_dir_index()].maintenance;
-            if let Some(deletion) = maintenance.track(|| partition.run_maintenance(now, wall)) {
+            if let Some(deletion) =
+                maintenance.track(|| partition.run_maintenance(now, expiry_time))
+            {
                 let handle = &manager.log_dirs[partition.log_dir_index()];
                 handle.deletions.add(deletion);
             }

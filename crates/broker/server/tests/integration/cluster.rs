@@ -44,6 +44,7 @@ mod tokens;
 mod transactions;
 mod voters;
 mod worker_pools;
+mod wrong_clocks;
 
 use client::{
     Admin, Client, ClientOptions, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic,

@@ -33,6 +33,8 @@ pub(super) struct ClusterFacts {
     pub(super) eligible_replicas: BTreeMap<(String, i32), Vec<i32>>,
     /// The expiring and refused certificates of the unfenced brokers.
     pub(super) certificate_problems: Vec<HealthProblem>,
+    /// The unfenced brokers that do not age data by their own clocks.
+    pub(super) clock_problems: Vec<HealthProblem>,
     /// The broker and path of each log directory whose free space is below the disk reserve.
     pub(super) full_dirs: BTreeSet<(i32, String)>,
     /// The broker and path of each log directory whose disk has stopped responding.

@@ -1,8 +1,8 @@
 //! Collects the facts that explain health problems. A failed query makes the explanation less specific, but does not
 //! fail the health check, which is needed most when brokers do not respond.
 
-use super::certificates;
 use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
+use super::{certificates, clocks};
 use crate::topic_limits::{MAX_TOPICS_PER_REQUEST, topic_limits};
 use client::{
     Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, ErrorCode, PartitionMetadata,
@@ -246,6 +246,8 @@ impl ClusterFacts {
 
         self.certificate_problems
             .extend(certificates::diagnose(broker, &report.tags));
+        self.clock_problems
+            .extend(clocks::diagnose(broker, &report.tags));
 
         let with_broker = |dir: String| (broker, dir);
         self.full_dirs

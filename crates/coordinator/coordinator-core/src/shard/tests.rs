@@ -72,6 +72,7 @@ fn open_shard() -> Shard<CounterMachine> {
         CurrentTime {
             monotonic: MonotonicTime(0),
             wall: Timestamp(0),
+            correction: crate::ClockCorrection::NONE,
         },
         Offset(5),
         Offset(5),
@@ -357,11 +358,13 @@ fn timers_fire_and_their_records_are_staged() {
     shard.tick(CurrentTime {
         monotonic: MonotonicTime(4),
         wall: Timestamp(0),
+        correction: crate::ClockCorrection::NONE,
     });
     assert_eq!(shard.unappended_change_count(), 0);
     shard.tick(CurrentTime {
         monotonic: MonotonicTime(5),
         wall: Timestamp(0),
+        correction: crate::ClockCorrection::NONE,
     });
     assert_eq!(
         (shard.unappended_change_count(), shard.state_machine().sum),

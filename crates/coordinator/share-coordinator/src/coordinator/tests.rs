@@ -13,6 +13,7 @@ const TOPIC: Uuid = Uuid(7);
 const NOW: CurrentTime = CurrentTime {
     monotonic: MonotonicTime(0),
     wall: Timestamp(1_000),
+    correction: coordinator_core::ClockCorrection::NONE,
 };
 
 fn image() -> MetadataImage {

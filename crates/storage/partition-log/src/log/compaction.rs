@@ -96,8 +96,11 @@ impl Log {
             return Ok(false);
         }
 
-        let newest = self.segments[segment_index]
-            .largest_timestamp(self.disk.as_ref(), &self.partition_dir)?;
+        let newest = self.segments[segment_index].largest_timestamp(
+            self.disk.as_ref(),
+            &self.partition_dir,
+            self.file_clock_lag_ms,
+        )?;
         Ok(now.millis_since(newest) < min_lag_ms)
     }
 
@@ -117,7 +120,9 @@ impl Log {
         let written_at = match segment.first_timestamp(disk, &self.partition_dir)? {
             Some(first) if first.0 >= 0 => first,
             // The batch has no timestamp, but is at least as old as the segment's last write.
-            Some(_) => segment.largest_timestamp(disk, &self.partition_dir)?,
+            Some(_) => {
+                segment.largest_timestamp(disk, &self.partition_dir, self.file_clock_lag_ms)?
+            }
             None => return Ok(false),
         };
 
@@ -203,6 +208,7 @@ impl Log {
             dir: self.partition_dir.clone(),
             config: Arc::clone(&self.config),
             now,
+            horizons_from: now,
             source_segments,
             first_dirty_offset,
             removal_bound,

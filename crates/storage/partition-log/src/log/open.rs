@@ -57,6 +57,7 @@ impl Log {
             tiered_start: None,
             remote_end_offset: Offset::ZERO,
             keeps_uploaded_segments: false,
+            file_clock_lag_ms: 0,
             log_end: options.log_start,
             recovery_point: options.log_start,
             synced_offset: Offset::ZERO,

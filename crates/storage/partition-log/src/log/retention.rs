@@ -78,6 +78,12 @@ impl Log {
         Ok(self.log_start())
     }
 
+    /// Records that this machine's clock is `lag_ms` behind, so that segments without timestamps are younger than their
+    /// files appear.
+    pub fn on_slow_clock(&mut self, lag_ms: u64) {
+        self.file_clock_lag_ms = self.file_clock_lag_ms.max(lag_ms);
+    }
+
     /// Deletes the segments that exceed the retention limits, as the leader. See [`Log::apply_retention_as`].
     ///
     /// # Errors
@@ -240,8 +246,11 @@ impl Log {
             return Ok(false);
         }
 
-        let newest = self.segments[segment_index]
-            .largest_timestamp(self.disk.as_ref(), &self.partition_dir)?;
+        let newest = self.segments[segment_index].largest_timestamp(
+            self.disk.as_ref(),
+            &self.partition_dir,
+            self.file_clock_lag_ms,
+        )?;
         Ok(now.millis_since(newest) > self.config.retention_ms)
     }
 

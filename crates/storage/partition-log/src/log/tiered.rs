@@ -160,8 +160,11 @@ impl Log {
                 base_offset: segment.base,
                 last_offset: Offset(end.0 - 1),
                 bytes: segment.size,
-                max_timestamp: segment
-                    .largest_timestamp(self.disk.as_ref(), &self.partition_dir)?,
+                max_timestamp: segment.largest_timestamp(
+                    self.disk.as_ref(),
+                    &self.partition_dir,
+                    self.file_clock_lag_ms,
+                )?,
             });
         }
 

@@ -7,7 +7,9 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use node_context::NodeEndpoint;
-use protocol::custom_tagged_fields::{BROKER_HISTORY_TAG, NODE_VERSION_TAG, SQL_SERVER_TAG};
+use protocol::custom_tagged_fields::{
+    BROKER_HISTORY_TAG, NODE_CLOCK_TAG, NODE_VERSION_TAG, SQL_SERVER_TAG,
+};
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{
     DescribeClusterBroker, DescribeClusterResponse,
@@ -115,6 +117,12 @@ fn requested_tags(
 
     if request.unknown_tags.get(NODE_VERSION_TAG).is_some() {
         tags.push(NODE_VERSION_TAG, env!("CARGO_PKG_VERSION").into());
+    }
+
+    if request.unknown_tags.get(NODE_CLOCK_TAG).is_some() {
+        // Not the cluster's time, or a wrong clock could come back to its node as another's vote.
+        let own_time = broker.context.clock.wall_time();
+        tags.push(NODE_CLOCK_TAG, own_time.0.to_be_bytes().into());
     }
 
     if let Some(value) = request.unknown_tags.get(BROKER_HISTORY_TAG)

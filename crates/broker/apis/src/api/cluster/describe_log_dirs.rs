@@ -7,8 +7,8 @@ use metadata::DemotionReason;
 use network::Reply;
 use partition::ReplicaManager;
 use protocol::custom_tagged_fields::{
-    CERTIFICATE_EXPIRY_TAG, FULL_LOG_DIR_TAG, REFUSED_SECURITY_CHANGE_TAG, REPLICA_STATUS_TAG,
-    SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG, UNCLEANABLE_PARTITION_TAG,
+    CERTIFICATE_EXPIRY_TAG, CLOCK_PROBLEM_TAG, FULL_LOG_DIR_TAG, REFUSED_SECURITY_CHANGE_TAG,
+    REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG, UNCLEANABLE_PARTITION_TAG,
 };
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
@@ -79,6 +79,10 @@ pub(crate) fn handle(
     if request.unknown_tags.get(REPLICA_STATUS_TAG).is_some() {
         selection.statuses = Some(replica_statuses(broker));
         unknown_tags = certificate_tags(broker);
+
+        if let Some(problem) = broker.context.cluster_clock.problem() {
+            unknown_tags.push(CLOCK_PROBLEM_TAG, problem.to_bytes());
+        }
     }
 
     // Planners take each directory as space for replicas, so only a health check gets a separate `metadata.log.dir`.

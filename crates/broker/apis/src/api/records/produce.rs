@@ -482,10 +482,13 @@ fn append(
     let context = &broker.context;
     let partition = target.partition;
     let bytes = batch_bytes(data)?;
-    let policy = BatchValidationConfig {
+    let mut policy = BatchValidationConfig {
         max_decompressed_batch_bytes: *decompressed_left,
         ..partition.produce_policy(context.clock.wall_time())
     };
+    if policy.timestamp_type == record::TimestampType::LogAppendTime {
+        policy.now = context.cluster_time().stamp;
+    }
     check_codec(caller.version(), data)?;
 
     let mut scratch = caller.validation_buffers();

@@ -24,6 +24,7 @@ use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, SeededRng, T
 const NOW: CurrentTime = CurrentTime {
     monotonic: MonotonicTime(0),
     wall: Timestamp(1_000),
+    correction: coordinator_core::ClockCorrection::NONE,
 };
 
 fn new_groups_state_machine(image: &MetadataImage) -> GroupShardState {
@@ -56,7 +57,7 @@ impl ShardFixture {
         let host = ShardRuntime::new(
             Arc::clone(&partition),
             LeaderEpoch(0),
-            clock,
+            cluster_clock(clock),
             Arc::clone(&metrics),
             outbox,
             image,
@@ -134,7 +135,7 @@ impl ShardFixture {
         let host = ShardRuntime::new(
             partition,
             LeaderEpoch(1),
-            clock,
+            cluster_clock(clock),
             metrics,
             outbox,
             MetadataImage::default(),
@@ -377,6 +378,11 @@ fn closing_shard_flushes_metrics_and_fails_pending_requests() {
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
 }
 
+fn cluster_clock(own: Arc<dyn Clock>) -> Arc<node_context::ClusterClock> {
+    let control = types::NegativeControl::default();
+    Arc::new(node_context::ClusterClock::new(own, None, control))
+}
+
 /// A clock that simulates a concurrent leader change. The shard runtime reads its clock right after an append, and this
 /// clock replaces the partition's log at that moment.
 struct LogReplacingClock(Arc<Partition>);
@@ -410,7 +416,7 @@ fn offset_commit_is_not_acknowledged_after_leader_change_truncates_its_record() 
     rig.host = ShardRuntime::new(
         partition,
         LeaderEpoch(0),
-        Arc::new(clock),
+        cluster_clock(Arc::new(clock)),
         Arc::default(),
         Arc::new(outbox),
         image,

@@ -143,7 +143,10 @@ impl Fixture {
     fn plan(&mut self) -> CleaningPlan {
         self.wall = self.wall.plus_millis(2 * DAY_MS);
         self.append_filler();
-        self.partition.plan_cleaning(self.wall).unwrap().unwrap()
+        self.partition
+            .plan_cleaning(types::ClusterTime::agreed(self.wall))
+            .unwrap()
+            .unwrap()
     }
 
     /// Executes a plan. Returns the number of blocked batches, or `None` if the partition rejected a new segment.
@@ -343,6 +346,52 @@ fn follower_of_a_kafka_leader_removes_tombstones_only_while_all_replicas_are_in_
 }
 
 #[test]
+fn tombstones_outlive_a_compaction_whose_time_was_held_back() {
+    let leader = Fixture::with_deletions();
+    let compact_at = |expiry_days: i64, stamp_days: i64| {
+        leader.append_filler();
+        let time = types::ClusterTime {
+            expiry: Timestamp(expiry_days * DAY_MS),
+            stamp: Timestamp(stamp_days * DAY_MS),
+        };
+        leader.execute(&leader.partition.plan_cleaning(time).unwrap().unwrap());
+        leader.old_offsets().contains(&TOMBSTONE)
+    };
+
+    assert!(compact_at(0, 30));
+    assert!(
+        compact_at(30, 30),
+        "the horizon should count from the stamp"
+    );
+    assert!(compact_at(30, 60), "the stamp should expire nothing");
+    assert!(!compact_at(32, 32));
+}
+
+#[test]
+fn segment_without_timestamps_is_not_aged_by_a_slow_clock() {
+    let leader = Fixture::new(&[]);
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord {
+        timestamp: Timestamp::NONE,
+        ..NewRecord::default()
+    });
+    let partition = &leader.partition;
+    partition
+        .append_internal(&builder.build(), Timestamp(0))
+        .unwrap();
+    run_group_commit(&leader.disk, &leader.committer);
+    partition.lock().log.roll().unwrap();
+
+    // The disk's clock shows day 0.
+    partition.on_slow_clock((30 * DAY_MS).unsigned_abs());
+    let expires_on = |day: i64| {
+        let deletion = partition.run_maintenance(MonotonicTime(0), Timestamp(day * DAY_MS));
+        deletion.is_some()
+    };
+    assert_eq!([36, 38].map(expires_on), [false, true]);
+}
+
+#[test]
 fn follower_applies_the_minimum_compaction_lag_by_the_leaders_clock() {
     let follower = Fixture::new(&[
         ("cleanup.policy", "compact"),
@@ -353,7 +402,7 @@ fn follower_applies_the_minimum_compaction_lag_by_the_leaders_clock() {
     let can_compact = || {
         follower
             .partition
-            .plan_cleaning(Timestamp(DAY_MS))
+            .plan_cleaning(types::ClusterTime::agreed(Timestamp(DAY_MS)))
             .unwrap()
             .is_some()
     };

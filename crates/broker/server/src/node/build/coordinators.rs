@@ -10,10 +10,11 @@ use coordinator_runtime::coordinators::{
 use coordinator_runtime::lag::GroupLagHistories;
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use coordinator_runtime::{Coordinators, GroupProtocols};
+use node_context::ClusterClock;
 use partition::{PartitionRegistry, ReplicaManager};
 use std::sync::Arc;
 use telemetry::Metrics;
-use types::{Clock, SeededRng};
+use types::SeededRng;
 
 /// The group, transaction and share coordinators, before they are connected to the other subsystems. They all run on
 /// one thread.
@@ -53,7 +54,7 @@ impl CoordinatorParts {
 
     pub(super) fn new(
         config: &Arc<NodeConfig>,
-        clock: &Arc<dyn Clock>,
+        clock: &Arc<ClusterClock>,
         partitions: &Arc<PartitionRegistry>,
         metrics: &Arc<Metrics>,
         rng: &mut SeededRng,

@@ -986,7 +986,15 @@ async fn cluster_that_lost_its_logs_but_not_its_metadata_keeps_its_last_good_bac
     );
     new.assert_values("t", 0..5).await;
     new.assert_values("c", 0..5).await;
+
+    // A jump of the clock does not release the backup. A lone node accepts the new time when it restarts.
     old.nodes.advance_minutes(8 * 24 * 60);
+    old.back_up().await;
+    assert_eq!(objects(&store, ".backup").len(), 4);
+
+    old.nodes.stop(1).await;
+    old.nodes.start_node(1);
+    old.nodes.wait_ready().await;
     old.back_up().await;
     assert_eq!(objects(&store, ".backup").len(), 3);
 }

@@ -68,7 +68,7 @@ impl ClassicGroup {
         let mut group = Self {
             state: State::Stable,
             previous: State::Empty,
-            state_timestamp: now.wall.0,
+            state_timestamp: now.cluster().stamp.0,
             generation: consumers.epoch(),
             protocol_type: Some(CONSUMER_PROTOCOL_TYPE.to_owned()),
             ..Self::new_simple()

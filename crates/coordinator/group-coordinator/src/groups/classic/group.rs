@@ -97,7 +97,7 @@ impl ClassicGroup {
     /// Creates an empty group for a first JoinGroup request.
     pub(crate) fn new(now: CurrentTime) -> Self {
         Self {
-            state_timestamp: now.wall.0,
+            state_timestamp: now.cluster().stamp.0,
             ..Self::new_simple()
         }
     }
@@ -195,7 +195,7 @@ impl ClassicGroup {
     pub(super) fn transition(&mut self, to: State, now: CurrentTime) {
         self.previous = self.state;
         self.state = to;
-        self.state_timestamp = now.wall.0;
+        self.state_timestamp = now.cluster().stamp.0;
     }
 
     pub(super) fn joined_count(&self) -> usize {

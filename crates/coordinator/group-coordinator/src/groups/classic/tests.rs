@@ -666,6 +666,7 @@ fn overdue_deadlines_are_processed_in_order() {
     let late = CurrentTime {
         monotonic: world.now.monotonic.plus_millis(70_000),
         wall: world.now.wall.plus_millis(70_000),
+        correction: coordinator_core::ClockCorrection::NONE,
     };
     world.now = late;
     world.shard.tick(late);

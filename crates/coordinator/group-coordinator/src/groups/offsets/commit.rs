@@ -439,10 +439,11 @@ impl GroupShardState {
             return false;
         };
 
+        let now_ms = now.cluster().expiry.0;
         if committed.expire_timestamp == DEFAULT_RETENTION {
-            now.wall.0.saturating_sub(retention_start) >= self.settings.offsets_retention_ms
+            now_ms.saturating_sub(retention_start) >= self.settings.offsets_retention_ms
         } else {
-            now.wall.0 >= committed.expire_timestamp
+            now_ms >= committed.expire_timestamp
         }
     }
 }
@@ -457,14 +458,14 @@ fn offset_value(
     let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
     let expire_timestamp = match request.retention_time_ms {
         DEFAULT_RETENTION => DEFAULT_RETENTION,
-        retention_ms => now.wall.plus_millis(retention_ms).0,
+        retention_ms => now.cluster().stamp.plus_millis(retention_ms).0,
     };
 
     OffsetCommitValue {
         offset: partition.committed_offset,
         leader_epoch: partition.committed_leader_epoch,
         metadata: Cow::Owned(metadata.to_owned()),
-        commit_timestamp: now.wall.0,
+        commit_timestamp: now.cluster().stamp.0,
         expire_timestamp,
         // A commit with an explicit expiry time is stored in an older record version, which has no topic ID field.
         topic_id: if expire_timestamp == DEFAULT_RETENTION {

@@ -452,7 +452,7 @@ fn compaction_tag(broker: &Broker, caller: &Caller, removal_offset: Option<Offse
 
     let state = LeaderCompactionState {
         removal_offset,
-        wall_time: broker.context.clock.wall_time(),
+        wall_time: broker.context.cluster_time().stamp,
     };
     UnknownTags::single(LEADER_COMPACTION_TAG, state.to_bytes())
 }

@@ -121,7 +121,11 @@ async fn backups_outlive_a_missing_key_pair() {
     new.assert_values("c", 0..5).await;
 
     // What cannot be read never expires. Once the operator has deleted it, the backups before it do.
+    // A lone node accepts the new time when it restarts.
     old.nodes.advance_minutes(8 * 24 * 60);
+    old.nodes.stop(1).await;
+    old.nodes.start_node(1);
+    old.nodes.wait_ready().await;
     old.back_up().await;
     let backups = objects(&store, "source/thalweg-backups/clusters");
     let backups = Vec::from_iter(backups.iter().filter(|path| path.extension().is_some()));

@@ -47,6 +47,7 @@ async fn back_up_without_time(cluster: &TestCluster) -> Vec<String> {
         image: &|| Arc::clone(&image),
         node_config: &|_| None,
         time_ms: 0,
+        expiry_time_ms: 0,
         upload_timeout: crate::cluster::WAIT_TIMEOUT,
         copy_timeout: Duration::ZERO,
         compacted_max_bytes: u64::MAX,

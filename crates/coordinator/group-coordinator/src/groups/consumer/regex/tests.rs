@@ -130,6 +130,7 @@ fn regex_matches_entire_names_of_existing_topics() {
     let now = CurrentTime {
         monotonic: MonotonicTime(1),
         wall: Timestamp(77),
+        correction: coordinator_core::ClockCorrection::NONE,
     };
     let resolved = resolve("foo.*", &image, now).expect("the regex should be valid");
     let topics: BTreeSet<String> = ["foo", "foo.bar"].map(str::to_owned).into();
@@ -140,6 +141,7 @@ fn now_at(wall_ms: i64) -> CurrentTime {
     CurrentTime {
         monotonic: MonotonicTime(1),
         wall: Timestamp(wall_ms),
+        correction: coordinator_core::ClockCorrection::NONE,
     }
 }
 
