@@ -15,6 +15,8 @@ pub(crate) struct SimClock {
     nanos: Arc<AtomicU64>,
     /// The wall clock's offset from the shared simulated time, in milliseconds.
     skew_ms: AtomicI64,
+    /// The error of a wrong clock, which adds to the skew, in milliseconds.
+    error_ms: AtomicI64,
 }
 
 impl SimClock {
@@ -23,6 +25,7 @@ impl SimClock {
         SimClock {
             nanos: Arc::clone(&self.nanos),
             skew_ms: AtomicI64::new(0),
+            error_ms: AtomicI64::new(0),
         }
     }
 
@@ -36,8 +39,14 @@ impl SimClock {
         self.skew_ms.store(millis, Ordering::Relaxed);
     }
 
+    /// Makes the wall clock wrong by `millis`, however it is skewed.
+    pub(crate) fn set_error(&self, millis: i64) {
+        self.error_ms.store(millis, Ordering::Relaxed);
+    }
+
+    /// Returns the wall clock's offset from the shared simulated time, including its error.
     pub(crate) fn skew_ms(&self) -> i64 {
-        self.skew_ms.load(Ordering::Relaxed)
+        self.skew_ms.load(Ordering::Relaxed) + self.error_ms.load(Ordering::Relaxed)
     }
 }
 

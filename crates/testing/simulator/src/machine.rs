@@ -464,6 +464,15 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
     ] {
         properties.set(name, value);
     }
+    if options.has_factor(crate::swarm::Factor::WrongClocks) {
+        properties.set("offsets.retention.check.interval.ms", "1000");
+        properties.set(
+            "transaction.remove.expired.transaction.cleanup.interval.ms",
+            "1000",
+        );
+        // A leader with a slow clock would reject every record as being from the future.
+        properties.set("log.message.timestamp.after.max.ms", i64::MAX.to_string());
+    }
     if options.control == Some(InjectedBug::ElrIgnored) {
         properties.set("unclean.leader.election.enable", "true");
         // Do not wait for the log reports, from which the controller would choose a complete replica.

@@ -86,6 +86,8 @@ pub enum InjectedBug {
     EmptyVoterVotes,
     /// A disk whose syncs are slow is neither demoted nor reported.
     SlowDiskIgnored,
+    /// Each node deletes data by its own clock.
+    OwnClockTrusted,
     /// The object store acknowledges uploads that it does not persist, and loses them after they were read back.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
@@ -154,12 +156,13 @@ pub const REAL_CLIENTS_INJECTED_BUGS: [InjectedBug; 4] = [
 ];
 
 /// The negative controls (injected bugs) that only a swarm run can detect, each with the factor that exposes it.
-pub const SWARM_INJECTED_BUGS: [(InjectedBug, Factor); 5] = [
+pub const SWARM_INJECTED_BUGS: [(InjectedBug, Factor); 6] = [
     (InjectedBug::SegmentListIgnored, Factor::RemovedSegments),
     (InjectedBug::CrashEndsEligibility, Factor::DeadNodes),
     (InjectedBug::LostPartitionStaysOffline, Factor::AllDisksLost),
     (InjectedBug::EmptyVoterVotes, Factor::ReplacedDisks),
     (InjectedBug::SlowDiskIgnored, Factor::SlowDisks),
+    (InjectedBug::OwnClockTrusted, Factor::WrongClocks),
 ];
 
 impl InjectedBug {
@@ -285,6 +288,7 @@ impl InjectedBug {
                 ),
             },
             skip_voter_catch_up: types::NegativeControl::new(self == InjectedBug::EmptyVoterVotes),
+            trust_own_clock: types::NegativeControl::new(self == InjectedBug::OwnClockTrusted),
         }
     }
 }

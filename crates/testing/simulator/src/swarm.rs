@@ -54,6 +54,8 @@ pub enum Factor {
     Panics,
     /// A fault outlasts the time within which the health check must notice it.
     LastingFaults,
+    /// One machine's clock is wrong by more than any retention time.
+    WrongClocks,
     /// A closed segment is removed from a stopped replica.
     RemovedSegments,
     /// The controllers get an older copy of the metadata at the end of the run.
@@ -82,7 +84,7 @@ impl Factor {
         Factor::Deployments,
     ];
 
-    const FAULTS: [Factor; 10] = [
+    const FAULTS: [Factor; 11] = [
         Factor::PowerLosses,
         Factor::Kills,
         Factor::DiskErrors,
@@ -93,6 +95,7 @@ impl Factor {
         Factor::LongAbsences,
         Factor::Panics,
         Factor::LastingFaults,
+        Factor::WrongClocks,
     ];
 
     const OPERATOR_ACTIONS: [Factor; 5] = [

@@ -15,6 +15,7 @@ mod removed_segment;
 mod replaced_disk;
 mod slow_disk;
 mod slow_link;
+mod wrong_clock;
 
 use super::Simulation;
 use super::actions::Action;

@@ -27,6 +27,7 @@ enum Episode {
     Degradation(Degradation),
     SlowCommits,
     LastingFault,
+    WrongClock,
     Panic,
     RemovedSegment,
     ReplacedDisk,
@@ -55,6 +56,7 @@ impl Simulation {
                 Episode::Degradation(kind) => self.run_episode(kind).await,
                 Episode::SlowCommits => self.run_slow_commits_episode().await,
                 Episode::LastingFault => self.run_lasting_fault_episode().await,
+                Episode::WrongClock => self.run_wrong_clock_episode().await,
                 Episode::Panic => self.run_panic_episode().await,
                 Episode::RemovedSegment => self.run_removed_segment_episode().await,
                 Episode::ReplacedDisk => self.run_replaced_disk_episode().await,
@@ -115,6 +117,9 @@ impl Simulation {
         }
         if self.options.has_factor(Factor::LastingFaults) {
             episodes.push(Episode::LastingFault);
+        }
+        if self.options.has_factor(Factor::WrongClocks) {
+            episodes.push(Episode::WrongClock);
         }
         if self.options.has_factor(Factor::Panics) {
             episodes.push(Episode::Panic);
