@@ -9,7 +9,6 @@
 //! until one in-sync replica has all of them. If replicas lack different segments, the latest gap is filled first.
 
 use crate::context::ReplicationContext;
-use config::keys;
 use metadata::PartitionRegistration;
 use partition::partition::Partition;
 use partition_log::{Corruption, PatchOutcome, SegmentStart};
@@ -119,29 +118,6 @@ async fn repair_partition(
             registry.request_rebuild(key.topic_id, partition, registration);
         }
     }
-
-    record_source_availability(deps, partition, &attempts);
-}
-
-/// Tells a partition whether `attempts` have found its damaged records on another replica.
-fn record_source_availability(
-    deps: &ReplicationContext,
-    partition: &Arc<Partition>,
-    attempts: &[RepairAttempt],
-) {
-    // Consumers must not skip records that another replica has, even if the repair needs an operator.
-    let has_source = attempts
-        .iter()
-        .any(|attempt| *attempt != RepairAttempt::NoSource);
-    if has_source {
-        partition.on_repair_source_found();
-    } else {
-        let timeout_ms = deps
-            .context
-            .config
-            .get(keys::THALWEG_UNCLEAN_RECOVERY_TIMEOUT_MS);
-        partition.on_repair_source_unavailable(deps.context.clock.monotonic(), timeout_ms);
-    }
 }
 
 /// The result of asking all other replicas for a corrupt batch.
@@ -230,7 +206,7 @@ async fn has_complete_source(
     false
 }
 
-/// Returns false if `source` may lack one of the `segments`, judging by a fetch from the start of each.
+/// Returns false if `source` may lack one of the `segments`, judging by a fetch from both ends of each.
 async fn has_segments(
     deps: &ReplicationContext,
     source: NodeId,
@@ -254,9 +230,10 @@ async fn has_segments(
 }
 
 /// Another replica's answer to a fetch.
+#[derive(Debug, PartialEq, Eq)]
 enum Fetched {
     Batches(Vec<u8>),
-    /// The replica does not serve the offset to this node, which is no sign of damage.
+    /// The offset is outside the replica's committed records, which is no sign of damage.
     NotServed,
     Corrupt,
 }
@@ -289,23 +266,64 @@ async fn fetch(
 ) -> Option<Fetched> {
     let address = deps.context.broker_address(source)?;
 
-    let classify = |response: FetchResponse<'_>| {
-        let data = response.responses.first()?.partitions.first()?;
-        match (ErrorCode::from_code(data.error_code)?, &data.records) {
-            (ErrorCode::None, Records::Bytes(bytes)) => Some(Fetched::Batches(bytes.to_vec())),
-            (
-                ErrorCode::None
-                | ErrorCode::OffsetOutOfRange
-                | ErrorCode::OffsetNotAvailable
-                | ErrorCode::TopicAuthorizationFailed,
-                _,
-            ) => Some(Fetched::NotServed),
-            (ErrorCode::CorruptMessage, _) => Some(Fetched::Corrupt),
-            _ => None,
-        }
-    };
-
     let peers = &deps.replicas.peers;
-    let sent = peers.send_request(&address, request, FETCH_VERSION, REQUEST_TIMEOUT, classify);
+    let sent = peers.send_request(
+        &address,
+        request,
+        FETCH_VERSION,
+        REQUEST_TIMEOUT,
+        |response| classify(source, &response),
+    );
     sent.await.ok().flatten()
+}
+
+/// Returns what a response shows about the log of `source`, or `None` if it shows nothing.
+fn classify(source: NodeId, response: &FetchResponse<'_>) -> Option<Fetched> {
+    let topic = response.responses.first()?;
+    let data = topic.partitions.first()?;
+
+    match (ErrorCode::from_code(data.error_code)?, &data.records) {
+        (ErrorCode::None, Records::Bytes(bytes)) => Some(Fetched::Batches(bytes.to_vec())),
+        (ErrorCode::None | ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable, _) => {
+            Some(Fetched::NotServed)
+        }
+        (ErrorCode::CorruptMessage, _) => Some(Fetched::Corrupt),
+        (ErrorCode::TopicAuthorizationFailed, _) => {
+            tracing::warn!(%source, topic_id = %topic.topic_id, "cannot repair a replica, because this node may not read the topic; add its principal to super.users");
+            None
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ErrorCode, FetchResponse, Fetched, NodeId, classify};
+    use protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+
+    fn classify_error(code: ErrorCode) -> Option<Fetched> {
+        let topic = FetchableTopicResponse {
+            partitions: vec![PartitionData {
+                error_code: code.code(),
+                ..PartitionData::default()
+            }],
+            ..FetchableTopicResponse::default()
+        };
+        let response = FetchResponse {
+            responses: vec![topic],
+            ..FetchResponse::default()
+        };
+
+        classify(NodeId(2), &response)
+    }
+
+    /// Regression test: a replica discarded its intact segments for a source about which it knew nothing.
+    #[test]
+    fn denied_fetch_says_nothing_about_the_source() {
+        assert_eq!(classify_error(ErrorCode::TopicAuthorizationFailed), None);
+        assert_eq!(
+            classify_error(ErrorCode::OffsetOutOfRange),
+            Some(Fetched::NotServed)
+        );
+    }
 }
