@@ -1,4 +1,7 @@
 //! Adapts a segment file so that a connection can send it.
+//!
+//! A connection sends a range only after it has found it in memory or has had it loaded. The base offsets are checked at
+//! those two points, where that does not wait for the disk. After a failed check, the send fails.
 
 use network::SendFile;
 use partition_log::SegmentReader;
@@ -15,6 +18,24 @@ pub struct SegmentFile {
     pub page_cache_start_position: u64,
 }
 
+impl SegmentFile {
+    fn is_cached(&self, position: u64, len: usize) -> bool {
+        if position >= self.page_cache_start_position {
+            return true;
+        }
+
+        match self.file.file_if_open() {
+            Ok(Some(file)) => file.is_in_page_cache(position, len),
+            // A removed or failed file has nothing to prefetch, and the send will fail immediately.
+            Ok(None) | Err(_) => true,
+        }
+    }
+
+    fn check_offsets(&self, position: u64, len: usize) {
+        let _repeated_by_send = self.file.check_offsets(position + len as u64);
+    }
+}
+
 impl SendFile for SegmentFile {
     fn with_fd(
         &self,
@@ -27,15 +48,11 @@ impl SendFile for SegmentFile {
     }
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
-        if position >= self.page_cache_start_position {
-            return true;
+        let is_cached = self.is_cached(position, len);
+        if is_cached {
+            self.check_offsets(position, len);
         }
-
-        match self.file.file_if_open() {
-            Ok(Some(file)) => file.is_in_page_cache(position, len),
-            // A removed or failed file has nothing to prefetch, and the send will fail immediately.
-            Ok(None) | Err(_) => true,
-        }
+        is_cached
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
@@ -47,6 +64,7 @@ impl SendFile for SegmentFile {
         if file.read_ahead(position, len).is_err() {
             self.file.record_failed_read(position);
         }
+        self.check_offsets(position, len);
     }
 
     fn on_read_failed(&self, position: u64) {

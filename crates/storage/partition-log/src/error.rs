@@ -246,7 +246,7 @@ pub enum ReadError {
         /// The base offset of the next segment.
         end: Offset,
     },
-    /// Compaction has found a transaction marker that contradicts the transaction index.
+    /// Compaction or the scrubber has found a transaction marker that contradicts the transaction index.
     #[error(
         "the transaction index contradicts the marker at offset {0}; stop the node and remove the .index and .txnindex \
          files of that segment and the later ones, which the next start rebuilds"

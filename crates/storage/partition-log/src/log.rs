@@ -32,6 +32,7 @@ mod synced_offset;
 mod tiered;
 mod tombstone_removal;
 mod truncate;
+mod txn_index_list;
 mod txns_at_gaps;
 mod unlisting;
 mod verify;
@@ -165,6 +166,8 @@ pub struct Log {
     needs_write_on_close: bool,
     /// Offset of the producer snapshot written by the last flush, or [`Offset::NONE`]. The next flush replaces it.
     flushed_snapshot_offset: Offset,
+    /// The transaction index list as the last flush wrote it, or as it was found when the log was opened.
+    flushed_txn_indexes: txn_index_list::TxnIndexList,
     /// Whether the log is listed in [`crate::LogDirChanges::advanced`].
     has_high_watermark_advanced: bool,
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since

@@ -109,8 +109,8 @@ pub(crate) struct Segment {
     first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
-    /// Whether a `.txnindex` file must exist. Most logs have no transactions, so their fetches skip the lookup.
-    pub(crate) has_aborted: bool,
+    /// The size that the `.txnindex` file must have, or 0 if none is needed.
+    pub(crate) txn_index_bytes: u64,
     /// Whether the `.index` and `.timeindex` files have been created.
     has_index_files: bool,
     /// Whether this is an empty placeholder for a closed segment whose file has vanished.
@@ -224,7 +224,7 @@ impl Segment {
             first_append_position: NO_APPEND,
             first_dirty_position: None,
             is_unflushed: false,
-            has_aborted: false,
+            txn_index_bytes: 0,
             has_index_files: true,
             is_missing: false,
         }
@@ -236,6 +236,11 @@ impl Segment {
             is_missing: true,
             ..Segment::never_written(base)
         }
+    }
+
+    /// Returns whether a `.txnindex` file must exist. Most logs have no transactions, so their fetches skip the lookup.
+    pub(crate) fn has_aborted(&self) -> bool {
+        self.txn_index_bytes > 0
     }
 
     /// Appends a batch.
@@ -859,6 +864,10 @@ impl Segment {
         // If the sync after this truncation fails, the file may only look empty. The index files make the next startup
         // check its length on the device.
         self.create_missing_index_files(disk, dir)?;
+
+        if let Some(open_file) = self.open_file() {
+            open_file.invalidate_readers();
+        }
         file.set_len(size)
             .map_err(DiskError::context("cut", &log))?;
 

@@ -5,11 +5,13 @@ use super::{LockedPartitionState, LogStatus, Partition};
 use crate::lifecycle::KnownEnd;
 use controller::{LogCondition, LogReport, MAX_REPORTED_EPOCHS};
 use parking_lot::Mutex;
-use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan, SegmentStart};
+use partition_log::{
+    Corruption, DiskError, LogError, PatchOutcome, ReadError, SegmentScan, SegmentStart,
+};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Uuid};
 
 /// The maximum number of corrupt segments that a partition remembers. A later scrub finds the others again.
 const MAX_CORRUPTIONS: usize = 64;
@@ -56,20 +58,7 @@ pub(super) struct DamageState {
     needs_rebuild: bool,
     /// The reason why the replica is being rebuilt.
     rebuilding: Option<String>,
-    repair_source: RepairSource,
     pub(super) reopen_backoff: ReopenBackoff,
-}
-
-/// Whether another replica can provide the damaged records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum RepairSource {
-    /// One can, or none has been asked yet.
-    #[default]
-    Expected,
-    /// None has been able to since this time.
-    AwaitedSince(MonotonicTime),
-    /// None has been able to for `thalweg.unclean.recovery.timeout.ms`.
-    Unavailable,
 }
 
 /// How much of a log to verify.
@@ -136,7 +125,6 @@ impl LockedPartitionState {
             .retain(|corruption| !is_closed && self.log.has_corruption(corruption));
         if damage.corruptions.is_empty() {
             damage.needs_rebuild = false;
-            damage.repair_source = RepairSource::Expected;
         }
         &damage.corruptions
     }
@@ -148,22 +136,20 @@ impl LockedPartitionState {
             .any(|batch| batch.offset >= offset && positions.contains(&batch.position))
     }
 
-    /// Returns whether consumers continue after a missing segment instead of getting an error. They do only on a leader
-    /// that no other replica can help, because they would otherwise skip records that are about to return.
-    pub(super) fn may_skip_missing_segments(&self) -> bool {
-        let config = self.log.config();
-        // The records may be in tiered storage, from where they are read once retention has dropped the segment.
-        if config.tiered || !self.replica.is_leader() {
-            return false;
-        }
-        if self.replica.is_only_replica() {
-            return true;
-        }
+    /// Fails if a transaction index is known to lack an entry that a read from `offset` may need. The transaction can
+    /// have started in any earlier segment.
+    pub(super) fn check_txn_indexes(&mut self, offset: Offset) -> Result<(), ReadError> {
+        let mut corruptions = self.corruptions().iter();
+        let Some(last) = corruptions.rfind(|corruption| corruption.is_in_txn_index()) else {
+            return Ok(());
+        };
+        let marker = last.offset;
 
-        // A replica that looks for a copy of a compacted segment could not tell a skip from compaction.
-        let may_mislead_repairs = config.is_compacted && self.replica.isr_size() > 1;
-        let source = self.damage().map(|damage| damage.repair_source);
-        source == Some(RepairSource::Unavailable) && !may_mislead_repairs
+        // The scan stopped at the marker, so the later entries of that segment are in doubt too.
+        if offset < self.log.end_of_segment_with(marker) {
+            return Err(ReadError::TxnIndexMismatch(marker));
+        }
+        Ok(())
     }
 }
 
@@ -234,10 +220,13 @@ impl Partition {
     /// # Errors
     /// Fails on a disk error or a corrupt batch. The scrubber then starts the repair.
     pub fn verify_segment(self: &Arc<Self>, base: Offset) -> Result<Option<u32>, ApiError> {
-        let started = self
-            .start_verification(base)
-            .map_err(|error| super::offline_error(&error));
-        let Some(mut scan) = started? else {
+        let started = self.start_verification(base);
+        if let Err(error) = &started
+            && error.is_not_found()
+        {
+            self.on_file_missing(error);
+        }
+        let Some(mut scan) = started.map_err(|error| super::offline_error(&error))? else {
             return Ok(None);
         };
 
@@ -339,24 +328,6 @@ impl Partition {
     /// Describes the segments whose files were missing when the log was opened.
     pub(crate) fn missing_segment_damage(&self) -> Vec<Corruption> {
         self.lock().log.missing_segment_damage()
-    }
-
-    /// Records that another replica can provide the damaged records.
-    pub fn on_repair_source_found(&self) {
-        self.lock().damage_mut().repair_source = RepairSource::Expected;
-    }
-
-    /// Records that no other replica could provide the damaged records at `now`. Once that has lasted for `timeout_ms`,
-    /// a leader serves the records around its missing segments.
-    pub fn on_repair_source_unavailable(&self, now: MonotonicTime, timeout_ms: i64) {
-        let mut state = self.lock();
-        let source = &mut state.damage_mut().repair_source;
-
-        *source = match *source {
-            RepairSource::Expected => RepairSource::AwaitedSince(now),
-            RepairSource::AwaitedSince(since) if now < since.plus_millis(timeout_ms) => *source,
-            RepairSource::AwaitedSince(_) | RepairSource::Unavailable => RepairSource::Unavailable,
-        };
     }
 
     /// Returns the total size in bytes of the segments whose base offset is at least `base`.

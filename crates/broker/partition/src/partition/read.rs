@@ -37,15 +37,6 @@ pub struct ReadRequest {
     pub leader_only: bool,
 }
 
-impl ReadRequest {
-    fn reader(&self) -> Reader {
-        match self.follower {
-            Some(_) => Reader::Follower,
-            None => Reader::Consumer,
-        }
-    }
-}
-
 /// The fetch parameters that only a follower has.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerFetch {
@@ -120,14 +111,6 @@ impl ReadOutcome {
             (None, None) => 0,
         }
     }
-}
-
-/// The kind of client that reads a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reader {
-    /// A consumer, or a coordinator that loads its state.
-    Consumer,
-    Follower,
 }
 
 impl LockedPartitionState {
@@ -225,35 +208,25 @@ impl LockedPartitionState {
 }
 
 impl super::PartitionGuard<'_> {
-    /// Reads like [`partition_log::Log::read`]. A follower never skips a missing segment, because its own log would
-    /// then look complete. Also returns the offset at which the read continued after the segments that it skipped.
+    /// Reads like [`partition_log::Log::read`]. Suspends the log if a file has vanished.
     fn read_log(
         &mut self,
-        reader: Reader,
         offsets: Range<Offset>,
         bytes_max: usize,
         min_one_batch: bool,
-    ) -> Result<(Offset, SegmentSlice), ApiError> {
-        let mut from = offsets.start;
+    ) -> Result<SegmentSlice, ApiError> {
+        let read = self
+            .log
+            .read(offsets.start, offsets.end, bytes_max, min_one_batch);
 
-        loop {
-            let read = self.log.read(from, offsets.end, bytes_max, min_one_batch);
-
-            match read {
-                Ok(slice) => return Ok((from, slice)),
-                Err(ReadError::MissingSegment { end, .. })
-                    if reader == Reader::Consumer && self.may_skip_missing_segments() =>
-                {
-                    from = end;
-                }
-                Err(ReadError::Disk(error)) if error.is_not_found() => {
-                    // A suspended log fails the check, which ends the loop.
-                    self.suspend(&error);
-                    self.check_exists()?;
-                }
-                Err(error) => return Err(map_read_error(error)),
-            }
+        if let Err(ReadError::Disk(error)) = &read
+            && error.is_not_found()
+        {
+            self.suspend(error);
+            self.check_exists()?;
         }
+
+        read.map_err(map_read_error)
     }
 
     /// Reads the requested records into `outcome`, or marks them as available only in tiered storage.
@@ -313,13 +286,7 @@ impl super::PartitionGuard<'_> {
             outcome.aborted = Some(aborted);
             slice
         } else {
-            let (_, slice) = self.read_log(
-                request.reader(),
-                offsets,
-                request.bytes_max,
-                request.min_one_batch,
-            )?;
-            slice
+            self.read_log(offsets, request.bytes_max, request.min_one_batch)?
         };
 
         if let Some(fetch) = request.follower
@@ -363,39 +330,16 @@ impl super::PartitionGuard<'_> {
 
     /// Reads batches within `offsets`, and lists the transactions whose records the reader must discard.
     ///
-    /// A transaction that a missing segment interrupts has no known outcome. The read stops before it while a repair is
-    /// possible. Otherwise it is listed as aborted, because nothing proves that it has committed.
+    /// A transaction that a missing segment interrupts has no known outcome, so the read stops before it.
     fn read_committed(
         &mut self,
         request: &ReadRequest,
         offsets: Range<Offset>,
     ) -> Result<(SegmentSlice, Vec<TxnEntry>), ApiError> {
-        let end = if self.may_skip_missing_segments() {
-            offsets.end
-        } else {
-            self.end_of_known_outcomes(offsets.clone())?
-        };
+        let known = offsets.start..self.end_of_known_outcomes(offsets)?;
 
-        let (start, slice) = self.read_log(
-            request.reader(),
-            offsets.start..end,
-            request.bytes_max,
-            request.min_one_batch,
-        )?;
-
-        let mut aborted = self.aborted_transactions(start..end)?;
-
-        // No abort marker ends these for the reader, but a slice never continues into the next segment.
-        let interrupted = self.log.interrupted_transactions(start..end);
-        for txn in interrupted.map_err(map_read_error)? {
-            aborted.push(TxnEntry {
-                producer_id: txn.producer_id,
-                first_offset: txn.first_offset,
-                last_offset: txn.gap_start,
-                last_stable_offset: txn.first_offset,
-            });
-        }
-
+        let slice = self.read_log(known.clone(), request.bytes_max, request.min_one_batch)?;
+        let aborted = self.aborted_transactions(known)?;
         Ok((slice, aborted))
     }
 
@@ -414,6 +358,8 @@ impl super::PartitionGuard<'_> {
 
     /// Returns the indexed aborted transactions that overlap `offsets`. Suspends the log if an index has vanished.
     fn aborted_transactions(&mut self, offsets: Range<Offset>) -> Result<Vec<TxnEntry>, ApiError> {
+        self.check_txn_indexes(offsets.start)
+            .map_err(map_read_error)?;
         let aborted = self.log.aborted_transactions(offsets.start, offsets.end);
 
         if let Err(error) = &aborted
@@ -819,7 +765,7 @@ impl Partition {
         state.check_online()?;
 
         let end = state.log.log_end();
-        let (_, slice) = state.read_log(Reader::Consumer, from..end, bytes_max, true)?;
+        let slice = state.read_log(from..end, bytes_max, true)?;
         let mut bytes = state
             .log
             .read_slice(&slice)

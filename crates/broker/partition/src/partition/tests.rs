@@ -1,4 +1,5 @@
 mod background_syncs;
+mod base_offsets;
 mod commit_batching;
 mod fetch_watches;
 mod mirrored;

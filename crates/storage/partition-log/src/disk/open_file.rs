@@ -11,6 +11,7 @@
 //! the end of the tail. [`OpenFile::file_if_open`] is the only way to the descriptor, and writes those batches first,
 //! so no read, write, sync or truncation sees an incomplete file.
 
+mod offset_check;
 mod tail;
 
 use super::file::DiskFile;
@@ -18,11 +19,12 @@ use crate::error::DiskError;
 use crate::partition_dir::PartitionDirPath;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tail::{Tail, TailBatch, TailWrite};
 use types::Offset;
 
+pub(crate) use offset_check::OffsetCheck;
 pub use tail::TailCache;
 
 /// A shared segment file, which may have been closed.
@@ -36,6 +38,10 @@ pub struct OpenFile {
     was_accessed: AtomicBool,
     /// The position of the latest read that failed outside the partition's lock, or [`NO_FAILED_READ`].
     failed_read_position: AtomicU64,
+    /// The number of truncations since the file was opened. Each one invalidates the readers.
+    truncation_count: AtomicU32,
+    /// Whether a reader has found a wrong base offset.
+    has_misplaced_batch: AtomicBool,
 }
 
 const NO_FAILED_READ: u64 = u64::MAX;
@@ -122,6 +128,8 @@ impl OpenFile {
             tail_writer: Mutex::new(()),
             was_accessed: AtomicBool::new(true),
             failed_read_position: AtomicU64::new(NO_FAILED_READ),
+            truncation_count: AtomicU32::new(0),
+            has_misplaced_batch: AtomicBool::new(false),
         })
     }
 
@@ -156,7 +164,15 @@ impl OpenFile {
         self.was_accessed.store(true, Ordering::Relaxed);
         Some(SegmentReader {
             file: Arc::clone(self),
+            truncation_count: self.truncation_count.load(Ordering::Acquire),
+            pending_check: None,
         })
+    }
+
+    /// Makes the existing readers fail. Call this before a truncation, or a response that is partly sent could continue
+    /// with the batches that are appended afterward.
+    pub(crate) fn invalidate_readers(&self) {
+        self.truncation_count.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Writes the tail, and closes the file now or when its last reader is dropped. If the tail cannot be written,
@@ -335,6 +351,18 @@ impl OpenFile {
 #[derive(Debug)]
 pub struct SegmentReader {
     file: Arc<OpenFile>,
+    /// The file's truncation count when the reader was created.
+    truncation_count: u32,
+    /// The check of the base offsets in the range that this reader was created for, if the log has left it undone.
+    pending_check: Option<Mutex<PendingCheck>>,
+}
+
+/// A check that advances as its range is read.
+#[derive(Clone, Copy, Debug)]
+enum PendingCheck {
+    Running(OffsetCheck),
+    /// A batch is misplaced, or the headers could not be read.
+    Failed,
 }
 
 impl SegmentReader {
@@ -344,32 +372,91 @@ impl SegmentReader {
         &self.file
     }
 
-    /// Returns the file, or `None` if the segment was removed. Hold the returned handle for only one system call.
+    /// Returns the file, or `None` if the segment was removed or truncated. Hold the returned handle for only one
+    /// system call. Call [`SegmentReader::check_offsets`] before sending bytes from it.
     ///
     /// # Errors
     ///
-    /// Fails like [`OpenFile::file_if_open`].
+    /// Fails like [`OpenFile::file_if_open`], or if [`SegmentReader::check_offsets`] has failed.
     pub fn file_if_open(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        // No batch starts before position 0, so this only repeats an earlier failure.
+        self.check_offsets(0)?;
+        self.unchecked_file()
+    }
+
+    fn unchecked_file(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        if self.is_invalidated() {
+            return Ok(None);
+        }
         self.file.file_if_open().map_err(io::Error::other)
+    }
+
+    fn is_invalidated(&self) -> bool {
+        self.file.truncation_count.load(Ordering::Acquire) != self.truncation_count
     }
 
     /// Reads into `buf` at `position`. Returns fewer bytes than requested only at the end of the file.
     ///
     /// # Errors
     ///
-    /// Returns any I/O error, or `NotFound` if the segment was removed.
+    /// Returns any I/O error, or `NotFound` if the segment was removed or truncated. Also fails like
+    /// [`SegmentReader::check_offsets`].
     pub fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        if self.file.read_from_tail(buf, position) {
+        self.check_offsets(position + buf.len() as u64)?;
+        self.read_unchecked(buf, position)
+    }
+
+    /// Works like [`SegmentReader::read_at`], but does not check base offsets.
+    pub(crate) fn read_unchecked(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        if self.file.read_from_tail(buf, position) && !self.is_invalidated() {
             return Ok(buf.len());
         }
 
-        let Some(file) = self.file_if_open()? else {
-            let reason = "the segment was deleted while it was being read";
+        let Some(file) = self.unchecked_file()? else {
+            let reason = "the segment was deleted or truncated while it was being read";
             return Err(io::Error::new(io::ErrorKind::NotFound, reason));
         };
 
         file.read_at(buf, position)
             .inspect_err(|_| self.record_failed_read(position))
+    }
+
+    /// Leaves `check` to whoever reads the range, who holds no lock and can wait for the disk.
+    pub(crate) fn defer(&mut self, check: OffsetCheck) {
+        self.pending_check = Some(Mutex::new(PendingCheck::Running(check)));
+    }
+
+    /// Returns whether a deferred check has found a wrong base offset in this file.
+    pub(crate) fn has_misplaced_batch(&self) -> bool {
+        self.file.has_misplaced_batch.load(Ordering::Relaxed)
+    }
+
+    /// Checks the base offsets of the batches that start before position `until`, unless the log has done so. Reads
+    /// their headers, so load the range into the page cache first.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a base offset is wrong or a header cannot be read. Every later use of this reader then fails too.
+    pub fn check_offsets(&self, until: u64) -> io::Result<()> {
+        let Some(pending) = &self.pending_check else {
+            return Ok(());
+        };
+        let mut pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
+
+        if let PendingCheck::Running(mut check) =
+            std::mem::replace(&mut *pending, PendingCheck::Failed)
+        {
+            check.advance(until, |buf, position| self.read_unchecked(buf, position))?;
+
+            if check.misplaced().is_none() {
+                *pending = PendingCheck::Running(check);
+                return Ok(());
+            }
+            self.file.has_misplaced_batch.store(true, Ordering::Relaxed);
+        }
+
+        let reason = "a batch has a wrong base offset, or its header cannot be read";
+        Err(io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 
     /// Remembers that a read from `position` has failed. A connection that sends the file does not know the partition,
@@ -395,8 +482,14 @@ impl SegmentReader {
 impl Clone for SegmentReader {
     fn clone(&self) -> Self {
         self.file.lock_state().reader_count += 1;
+
+        let copy = |pending: &Mutex<PendingCheck>| {
+            Mutex::new(*pending.lock().unwrap_or_else(PoisonError::into_inner))
+        };
         SegmentReader {
             file: Arc::clone(&self.file),
+            truncation_count: self.truncation_count,
+            pending_check: self.pending_check.as_ref().map(copy),
         }
     }
 }

@@ -4,6 +4,7 @@ use super::Log;
 use crate::TxnEntry;
 use crate::disk::OpenMode;
 use crate::error::DiskError;
+use crate::segment::Segment;
 use std::io::ErrorKind;
 use std::ops::Range;
 use types::Offset;
@@ -14,7 +15,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error, or if an index has vanished.
+    /// Fails on a disk error, or if an index has vanished or shrunk.
     pub fn aborted_transactions(
         &mut self,
         from: Offset,
@@ -24,22 +25,7 @@ impl Log {
         let mut overlapping = Vec::new();
 
         for segment in &self.segments[first..] {
-            if !segment.has_aborted {
-                continue;
-            }
-
-            let path = self
-                .partition_dir
-                .segment_file_path(segment.base, "txnindex");
-            let contents = self
-                .disk
-                .read(&path)
-                .map_err(DiskError::context("read", &path))?;
-            let Some(bytes) = contents else {
-                return Err(DiskError::context("read", &path)(
-                    ErrorKind::NotFound.into(),
-                ));
-            };
+            let bytes = self.read_txn_index_file(segment)?;
 
             for entry in TxnEntry::parse_all(&bytes) {
                 if entry.last_offset >= from && entry.first_offset < upper {
@@ -54,6 +40,30 @@ impl Log {
         }
 
         Ok(overlapping)
+    }
+
+    /// Returns the contents of a segment's transaction index. Fails with `NotFound` if the file has lost entries, which
+    /// reopening the log restores.
+    pub(super) fn read_txn_index_file(&self, segment: &Segment) -> Result<Vec<u8>, DiskError> {
+        if !segment.has_aborted() {
+            return Ok(Vec::new());
+        }
+
+        let path = self
+            .partition_dir
+            .segment_file_path(segment.base, "txnindex");
+        let contents = self
+            .disk
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?;
+
+        match contents {
+            Some(bytes) if bytes.len() as u64 >= segment.txn_index_bytes => Ok(bytes),
+            Some(_) | None => {
+                let error = std::io::Error::new(ErrorKind::NotFound, "entries are missing");
+                Err(DiskError::context("read", &path)(error))
+            }
+        }
     }
 
     /// Appends an aborted transaction to the index of the segment that contains its marker.
@@ -76,7 +86,8 @@ impl Log {
         file.write_all_at(&[&bytes], end)
             .map_err(DiskError::context("append to", &file_path))?;
 
-        self.segments[segment_index].has_aborted = true;
+        // Not the file's length, which would hide that the file has lost its earlier entries.
+        self.segments[segment_index].txn_index_bytes += bytes.len() as u64;
         self.schedule_sync(self.segments[segment_index].base, "txnindex");
         Ok(())
     }
@@ -89,7 +100,7 @@ impl Log {
     ) -> Result<(), DiskError> {
         let path = self.segment_path(segment_index, "txnindex");
         if entries.is_empty() {
-            self.segments[segment_index].has_aborted = false;
+            self.segments[segment_index].txn_index_bytes = 0;
             return self.remove_file_if_exists(&path);
         }
 
@@ -102,7 +113,7 @@ impl Log {
             .replace_atomically(&path, &bytes)
             .map_err(DiskError::context("write", &path))?;
 
-        self.segments[segment_index].has_aborted = true;
+        self.segments[segment_index].txn_index_bytes = bytes.len() as u64;
         Ok(())
     }
 
@@ -113,7 +124,7 @@ impl Log {
         segment_index: usize,
         end: Offset,
     ) -> Result<(), DiskError> {
-        if !self.segments[segment_index].has_aborted {
+        if !self.segments[segment_index].has_aborted() {
             return Ok(());
         }
 
@@ -128,7 +139,7 @@ impl Log {
 
         let base = self.segments[segment_index].base;
         let retained_len = count_valid_entries(&bytes, base..end) * TxnEntry::SIZE;
-        self.segments[segment_index].has_aborted = retained_len > 0;
+        self.segments[segment_index].txn_index_bytes = retained_len as u64;
         if retained_len == bytes.len() {
             return Ok(());
         }

@@ -375,6 +375,7 @@ impl Log {
         let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(replaced.start, segment);
         self.refresh_segment_list()?;
+        self.refresh_txn_index_list()?;
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
         self.require_flush();
@@ -469,7 +470,11 @@ impl Log {
 
     fn load_cleaned_segment(&self, new: CleanedSegment) -> Result<Segment, DiskError> {
         let mut segment = Segment::from_dir_listing(new.base, new.size);
-        segment.has_aborted = new.has_aborted;
+        if new.has_aborted {
+            let path = self.partition_dir.segment_file_path(new.base, "txnindex");
+            let len = self.disk.file_len(&path);
+            segment.txn_index_bytes = len.map_err(DiskError::context("measure", &path))?;
+        }
         segment.offsets = self.load_cleaned_index(new.base, "index")?;
         segment.time_index = self.load_cleaned_index(new.base, "timeindex")?;
         Ok(segment)

@@ -12,6 +12,8 @@ use types::Offset;
 
 /// The name of the segment list in a partition directory. The file exists only if the log has had a closed segment.
 pub const SEGMENT_LIST_FILE: &str = ".thalweg-segment-list.deleted";
+/// The name of the transaction index list. The file exists only if the log has had an aborted transaction.
+pub(super) const TXN_INDEX_LIST_FILE: &str = ".thalweg-txnindex-list.deleted";
 /// The name of the file with the tombstone removal offset. It exists only if that offset has been above zero.
 pub(super) const REMOVAL_OFFSET_FILE: &str = "thalweg.tombstone-removal-offset";
 /// File suffixes that are found at startup only if an operation was interrupted. Files ending in `.swap` are handled by
@@ -35,6 +37,7 @@ pub(super) struct SegmentFileListing {
     pub(super) has_epochs: bool,
     pub(super) has_removal_offset: bool,
     pub(super) has_segment_list: bool,
+    pub(super) has_txn_index_list: bool,
 }
 
 impl SegmentFileListing {
@@ -44,7 +47,7 @@ impl SegmentFileListing {
 
         for (base, size) in &self.logs {
             let mut segment = Segment::from_dir_listing(*base, *size);
-            segment.has_aborted = self.contains(*base, "txnindex");
+            segment.txn_index_bytes = self.file_size(*base, "txnindex").unwrap_or(0);
             segments.push(segment);
         }
 
@@ -56,7 +59,7 @@ impl SegmentFileListing {
         self.file_size(offset, suffix).is_some()
     }
 
-    /// Returns the size in bytes of an offset index or time index, or `None` if the file does not exist.
+    /// Returns the size in bytes of an index, or `None` if the file does not exist.
     pub(super) fn file_size(&self, offset: Offset, suffix: &str) -> Option<u64> {
         self.other_file_sizes
             .get(&(offset, suffix.to_owned()))
@@ -94,7 +97,7 @@ impl SegmentFileListing {
             return Ok(());
         };
 
-        let size = if matches!(suffix, "log" | "index" | "timeindex") {
+        let size = if matches!(suffix, "log" | "index" | "timeindex" | "txnindex") {
             let path = dir.join(name);
             disk.file_len(&path)
                 .map_err(DiskError::context("measure", &path))?
@@ -166,6 +169,10 @@ pub(super) fn clean_up_and_list_files(
     for (name, _) in names {
         if name == SEGMENT_LIST_FILE {
             files.has_segment_list = true;
+            continue;
+        }
+        if name == TXN_INDEX_LIST_FILE {
+            files.has_txn_index_list = true;
             continue;
         }
 

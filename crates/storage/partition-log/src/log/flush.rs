@@ -5,6 +5,7 @@
 //! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. If the
 //! node crashes before a flush, recovery rebuilds them from the batches.
 
+use super::files::SEGMENT_LIST_FILE;
 use super::synced_offset::MAX_DEFERRED_FLUSHES;
 use super::{ActiveSegment, Log};
 use crate::bulk_sync::BulkSync;
@@ -218,6 +219,8 @@ impl Log {
         }
 
         let mut files = self.take_unflushed_files();
+        files.extend(self.flush_txn_index_list()?);
+
         let has_pending_rename = std::mem::take(&mut self.epochs_dirty);
         if has_pending_rename {
             let dir = self.partition_dir.path();
@@ -283,6 +286,11 @@ impl Log {
     /// Returns the indexes, snapshots and segments that were written since the previous flush.
     fn take_unflushed_files(&mut self) -> Vec<PathBuf> {
         let mut files = Vec::new();
+
+        // Recovery will no longer scan the segments that have rolled, so only their listed sizes can reveal a loss.
+        if self.segments.len() > 1 && self.recovery_point <= self.active_segment_base() {
+            files.push(self.partition_dir.join(SEGMENT_LIST_FILE));
+        }
 
         for (base, suffix) in std::mem::take(&mut self.unsynced_files) {
             files.push(self.partition_dir.segment_file_path(base, suffix));

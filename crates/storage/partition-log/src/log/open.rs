@@ -10,6 +10,7 @@ use super::producer_recovery::NO_END;
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
+use super::txn_index_list::TxnIndexList;
 use super::{Log, LogOptions};
 use crate::disk::{Disk, OpenMode};
 use crate::epochs::{CHECKPOINT_FILE_NAME, LeaderEpochs};
@@ -69,6 +70,7 @@ impl Log {
             epochs: LeaderEpochs::default(),
             dir_entries_dirty: false,
             flushed_snapshot_offset: Offset::NONE,
+            flushed_txn_indexes: TxnIndexList::default(),
             has_high_watermark_advanced: false,
             truncation_count: 0,
             txns_at_gaps: None,
@@ -123,13 +125,19 @@ impl Log {
         let mut list = SegmentList::load(disk.as_ref(), &dir, &files)?;
         list.check_sizes(disk.as_ref(), &options, &mut files)?;
 
+        let txn_indexes = TxnIndexList::load(disk.as_ref(), &dir, &files)?;
+        txn_indexes.remove_incomplete_indexes(disk.as_ref(), &options, &mut files)?;
+
         let mut segments = files.segments();
         if !options.config.disabled_checks.skip_segment_list.is_active() {
             list.add_placeholders(&mut segments);
         }
 
-        let (log, recovery) = Log::load(disk, options, &files, segments, listener)?;
+        let (mut log, recovery) = Log::load(disk, options, &files, segments, listener)?;
         log.reconcile_segment_list(&list)?;
+
+        log.flushed_txn_indexes = txn_indexes;
+        log.refresh_txn_index_list()?;
         Ok((log, recovery))
     }
 

@@ -108,7 +108,7 @@ impl Log {
             .partition_point(|segment| segment.base < untrusted);
 
         for segment in &mut self.segments[first_untrusted..] {
-            segment.has_aborted = false;
+            segment.txn_index_bytes = 0;
         }
         if first_untrusted > 0 {
             self.truncate_txn_index(first_untrusted - 1, untrusted)?;
@@ -254,7 +254,7 @@ impl Log {
             let segment = &self.segments[segment_index];
             let base = segment.base;
             let may_have_lost_index =
-                segment.size > 0 && !segment.has_aborted && !files.contains(base, "index");
+                segment.size > 0 && !segment.has_aborted() && !files.contains(base, "index");
             if !may_have_lost_index {
                 continue;
             }

@@ -2,9 +2,9 @@
 
 use super::Log;
 use crate::commit::sync_files;
-use crate::disk::{OpenMode, SegmentReader};
+use crate::disk::{OffsetCheck, OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
-use crate::segment::LocatedBatch;
+use crate::segment::{LocatedBatch, Segment};
 use record::{BatchHeader, BatchView, CompressionScratch, TimestampType};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -12,6 +12,10 @@ use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Temporary name of the topic ID file until it is synced.
 const TOPIC_ID_TEMP_FILE: &str = "partition.metadata.tmp";
+
+/// The largest slice whose base offsets [`Log::read`] checks itself. The headers of a larger one may not be in the page
+/// cache, and waiting for them would block an event loop and the partition.
+const MAX_CHECKED_SLICE_BYTES: usize = 8 << 10;
 
 /// A byte range of one segment that contains record batches. As in Kafka, the size limit may cut off the last batch in
 /// the range, but the first batch is always complete.
@@ -48,6 +52,9 @@ impl Log {
     /// Returns the batches from the one containing `from` up to `upper` (exclusive), limited to `bytes_max` bytes. With
     /// `at_least_one`, the first batch is returned even if it exceeds the limit (KIP-74).
     ///
+    /// The slice ends before a batch with a wrong base offset, or reading its file fails. In that case, the next call
+    /// returns the shorter slice.
+    ///
     /// # Errors
     ///
     /// Returns [`ReadError::OutOfRange`] if `from` is outside the log. Also fails on a disk error or corrupt data.
@@ -70,13 +77,13 @@ impl Log {
         let mut segment_index = self.segment_index_for(from);
         loop {
             if let Some(first) = self.first_batch_in_segment(segment_index, from, upper)? {
-                return self.slice_from_batch(
-                    segment_index,
-                    &first,
-                    upper,
-                    bytes_max,
-                    at_least_one,
-                );
+                let mut slice =
+                    self.slice_from_batch(segment_index, &first, upper, bytes_max, at_least_one)?;
+
+                if slice.len > 0 && !self.was_just_appended(&slice, &first) {
+                    self.check_base_offsets(segment_index, from, &first, &mut slice)?;
+                }
+                return Ok(slice);
             }
 
             match self.next_segment_base(segment_index) {
@@ -168,6 +175,67 @@ impl Log {
         })
     }
 
+    /// Returns whether this process has appended a slice so recently that its bytes have not come back from the disk.
+    fn was_just_appended(&self, slice: &SegmentSlice, first: &LocatedBatch) -> bool {
+        if slice.position < slice.page_cache_start_position {
+            return false;
+        }
+
+        // The last few MiB of a quiet log can be days old. The lookup has already examined a single batch.
+        let was_flushed = self.recovery_point > slice.segment_base
+            && slice.position < u64::from(self.flushed_segment_bytes);
+        !was_flushed || slice.len == first.header.size
+    }
+
+    /// Keeps the batches with a wrong base offset from the reader of `slice`, which was looked up by offset `from` and
+    /// starts with `first`.
+    fn check_base_offsets(
+        &mut self,
+        segment_index: usize,
+        from: Offset,
+        first: &LocatedBatch,
+        slice: &mut SegmentSlice,
+    ) -> Result<(), ReadError> {
+        let offsets = slice.segment_base..self.segment_end(segment_index);
+        let segment = &mut self.segments[segment_index];
+        let dir = &self.partition_dir;
+
+        // If the first base offset is too low, an earlier batch contains it too.
+        let base = first.header.base_offset;
+        if offsets.start <= base && base < from {
+            let owner = segment.locate_by_offset(self.disk.as_ref(), dir, base)?;
+            if owner.is_some_and(|owner| owner.position != first.position) {
+                return Err(ReadError::corrupt_base_offset());
+            }
+        }
+
+        let end = slice.position + slice.len as u64;
+        let mut check = OffsetCheck::new(&first.header, slice.position..end, segment.size, offsets);
+
+        let is_damaged = check.misplaced().is_some() || slice.file.has_misplaced_batch();
+        if slice.len > MAX_CHECKED_SLICE_BYTES && !is_damaged {
+            slice.file.defer(check);
+            return Ok(());
+        }
+
+        let checked = check.advance(end, |buf, at| slice.file.read_unchecked(buf, at));
+        checked.map_err(DiskError::lazy_context("read", || {
+            dir.segment_file_path(slice.segment_base, "log")
+        }))?;
+
+        match check.misplaced() {
+            None => {}
+            Some(position) if position == slice.position => {
+                return Err(ReadError::corrupt_base_offset());
+            }
+            Some(position) => {
+                slice.len = usize::try_from(position - slice.position)
+                    .expect("the batch should be in the slice");
+            }
+        }
+        Ok(())
+    }
+
     fn empty_slice(&mut self, segment_index: usize) -> Result<SegmentSlice, ReadError> {
         let segment = &mut self.segments[segment_index];
 
@@ -226,12 +294,21 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error or corrupt data.
+    /// Fails on a disk error or corrupt data, or if the record may be in a missing segment.
     pub fn offset_for_timestamp(
         &mut self,
         time: Timestamp,
     ) -> Result<Option<TimestampLookupResult>, ReadError> {
         for segment_index in self.segment_index_for(self.log_start)..self.segments.len() {
+            // The caller searches tiered storage first.
+            let Segment {
+                base, is_missing, ..
+            } = self.segments[segment_index];
+            let end = self.segment_end(segment_index);
+            if is_missing && end > self.remote_end_offset {
+                return Err(ReadError::MissingSegment { base, end });
+            }
+
             let mut candidate = self.first_batch_for_timestamp(segment_index, time)?;
 
             while let Some(batch) = candidate {
@@ -342,14 +419,15 @@ impl Log {
         Ok(())
     }
 
-    /// Reads the bytes of a slice. Returns fewer if the file has been truncated.
+    /// Reads the bytes of a slice. Returns fewer if the file has been truncated. The caller must check their base
+    /// offsets.
     ///
     /// # Errors
     ///
     /// Fails on a disk error.
     pub fn read_slice(&self, slice: &SegmentSlice) -> Result<Vec<u8>, DiskError> {
         let mut bytes = vec![0; slice.len];
-        let read = slice.file.read_at(&mut bytes, slice.position);
+        let read = slice.file.read_unchecked(&mut bytes, slice.position);
         let read_len = read.map_err(DiskError::lazy_context("read a segment of", || {
             self.partition_dir.path()
         }))?;

@@ -340,12 +340,12 @@ impl Log {
         let Segment {
             base,
             size,
-            has_aborted,
+            txn_index_bytes,
             ..
         } = self.segments[segment_index];
 
         let mut segment = Segment::from_dir_listing(base, size);
-        segment.has_aborted = has_aborted;
+        segment.txn_index_bytes = txn_index_bytes;
         SegmentScanState {
             segment,
             position: 0,

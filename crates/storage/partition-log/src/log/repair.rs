@@ -58,6 +58,8 @@ impl Log {
         // An interrupted truncation can leave no segment.
         if !self.segments.is_empty() {
             self.write_buffered()?;
+            // Only this log may know that a transaction index has lost entries since the last flush.
+            self.refresh_txn_index_list()?;
         }
 
         let options = LogOptions {

@@ -7,8 +7,8 @@
 //! The file's name ends in `.deleted` on purpose. Apache Kafka, which does not maintain the list, removes such files
 //! when it opens a log, before it deletes or compacts any segment. The next start of Thalweg then begins a new list.
 //!
-//! The list also has the size of each segment. Compaction leaves offset gaps between segments, so only its size shows
-//! that a segment of a compacted log has lost its last batches.
+//! The list also has the size of each segment, and only that shows that a segment has lost its last batches. An offset
+//! gap does not, whatever the cleanup policy is: the log may be the copy of one that was compacted.
 //!
 //! The format is text: the line `version 2`, and one line for each segment. It has the base offset, the size in bytes
 //! (0 if unknown) and the CRC-32C of both. Version 1 had no sizes. A reader stops at the first invalid line.
@@ -21,6 +21,7 @@ use crate::error::{DiskError, ReadError};
 use crate::file_names::segment_file_path;
 use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -32,10 +33,10 @@ const UNKNOWN_SIZE: u64 = 0;
 
 /// One line of the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ListedSegment {
-    base: Offset,
+pub(super) struct ListedSegment {
+    pub(super) base: Offset,
     /// The size in bytes, or [`UNKNOWN_SIZE`].
-    size: u64,
+    pub(super) size: u64,
 }
 
 impl ListedSegment {
@@ -113,7 +114,7 @@ impl Log {
     }
 
     /// Adds the active segment, which is about to be closed, to the list. A roll is on the produce path, so the list
-    /// is synced only if `may_have_gaps`, in which case nothing else would reveal that the segment has lost its end.
+    /// is synced only if `may_have_gaps`. Otherwise recovery notices a lost end until the next flush syncs the list.
     pub(super) fn extend_segment_list(&self, may_have_gaps: bool) -> Result<(), DiskError> {
         let file = self.overwrite_segment_list(list_entries(&self.segments))?;
         if !may_have_gaps {
@@ -288,9 +289,12 @@ impl SegmentList {
             return Ok(());
         };
 
-        // In any other log, recovery and the scrubber recognize the gap, and a crash can cause one.
-        let may_have_gap = options.config.is_compacted || next_base <= options.first_dirty_offset;
-        match compare_with_listed_size(entry, size, may_have_gap, files) {
+        // A roll syncs the segment only if compaction may leave gaps. A crash can shorten any other segment until it
+        // has been flushed, and recovery then ends the log there.
+        let was_synced = options.had_clean_shutdown
+            || options.config.is_compacted
+            || next_base <= options.synced_end().max(options.first_dirty_offset);
+        match compare_with_listed_size(entry, size, was_synced, files) {
             SizeChange::None => {}
             SizeChange::Emptied => {
                 // Without its file, the segment counts as missing, not as emptied by compaction.
@@ -351,16 +355,22 @@ impl SegmentList {
     }
 }
 
-/// Returns the base offsets of the closed segments that the log in the partition directory `dir` should have. The list
-/// is empty if the log has none.
+/// Returns the base offsets of the closed segments that the log in the partition directory `dir` should have, with their
+/// sizes in bytes if those are known. The list is empty if the log has none.
 ///
 /// # Errors
 ///
 /// Fails on a disk error.
-pub fn listed_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskError> {
-    let entries = read_entries(disk, dir)?;
+pub fn listed_segments(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<BTreeMap<Offset, Option<u64>>, DiskError> {
+    let entries = read_entries(disk, dir)?.into_iter();
+    let known_size = |size| (size != UNKNOWN_SIZE).then_some(size);
 
-    Ok(entries.iter().map(|entry| entry.base).collect())
+    Ok(entries
+        .map(|entry| (entry.base, known_size(entry.size)))
+        .collect())
 }
 
 /// Durably removes the size of the segment with base offset `base` from the list in the partition directory `dir`.
@@ -402,18 +412,17 @@ enum SizeChange {
     Grown,
 }
 
-/// Compares the `size` of a segment's file with its `entry`. Reports a loss only if the log `may_have_gap` after the
-/// segment, where the loss would pass for the result of compaction.
+/// Compares the `size` of a segment's file with its `entry`. Reports a loss only if the segment `was_synced`.
 fn compare_with_listed_size(
     entry: ListedSegment,
     size: u64,
-    may_have_gap: bool,
+    was_synced: bool,
     files: &SegmentFileListing,
 ) -> SizeChange {
     if entry.size != UNKNOWN_SIZE && size > entry.size {
         return SizeChange::Grown;
     }
-    if !may_have_gap {
+    if !was_synced {
         return SizeChange::None;
     }
 
@@ -456,8 +465,8 @@ fn find_end(
     }
 }
 
-/// Durably removes the indexes of a segment whose size has changed, so that they are rebuilt.
-fn remove_indexes(
+/// Durably removes the indexes of a segment, so that they are rebuilt.
+pub(super) fn remove_indexes(
     disk: &dyn Disk,
     dir: &Path,
     base: Offset,
@@ -500,7 +509,7 @@ fn apply_change(entries: Vec<ListedSegment>, change: &ListChange) -> Vec<ListedS
     changed
 }
 
-fn encode(entries: &[ListedSegment]) -> String {
+pub(super) fn encode(entries: &[ListedSegment]) -> String {
     let mut text = format!("{HEADER}\n");
 
     for entry in entries {
@@ -514,7 +523,7 @@ fn checksum(fields: &str) -> String {
     format!("{:08x}", record::crc32c(fields.as_bytes()))
 }
 
-fn decode(text: &str) -> Vec<ListedSegment> {
+pub(super) fn decode(text: &str) -> Vec<ListedSegment> {
     let mut lines = text.lines();
     if !matches!(lines.next(), Some(HEADER | HEADER_WITHOUT_SIZES)) {
         return Vec::new();

@@ -15,6 +15,7 @@ mod corruption;
 mod disk_calls;
 mod faults;
 mod follower_append;
+mod gaps;
 mod model;
 mod producers;
 mod recovery;

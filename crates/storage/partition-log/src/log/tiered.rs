@@ -191,7 +191,7 @@ impl Log {
         // Write the indexes before the upload, because recovery may have left their last entries buffered in memory.
         segment.flush_indexes(self.disk.as_ref(), &self.partition_dir)?;
         let log = segment.reader(self.disk.as_ref(), &self.partition_dir)?;
-        let has_aborted = segment.has_aborted;
+        let has_aborted = segment.has_aborted();
         self.schedule_index_sync(first);
 
         let mut epochs = self.epochs.clone();

@@ -47,9 +47,15 @@ impl Corruption {
     pub fn is_missing_segment(&self) -> bool {
         self.kind == CorruptionKind::MissingSegment
     }
+
+    /// Returns whether the segment's transaction index lacks an aborted transaction.
+    #[must_use]
+    pub fn is_in_txn_index(&self) -> bool {
+        self.kind == CorruptionKind::TxnIndex
+    }
 }
 
-/// The first readable offset of a segment. A fetch from there shows whether another replica has the segment.
+/// The first or last readable offset of a segment. A fetch from there shows whether another replica has that end of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentStart {
     /// The offset to fetch.
@@ -117,8 +123,6 @@ pub struct SegmentScan {
     log_start: Offset,
     size: u64,
     is_closed: bool,
-    /// Whether the records may end before `offsets` does.
-    may_end_early: bool,
     epochs: LeaderEpochs,
     truncation_count: u64,
     position: u64,
@@ -175,14 +179,6 @@ impl SegmentScan {
             self.restore_page_cache(start..self.position);
         }
 
-        let is_finished = self.position >= self.size;
-        if is_finished && self.next_offset < self.offsets.end && !self.may_end_early {
-            let reason = format!(
-                "the segment ends at offset {} instead of {}",
-                self.next_offset, self.offsets.end
-            );
-            return Err(self.corruption(self.next_batch_start(), reason));
-        }
         Ok(verified)
     }
 
@@ -398,7 +394,7 @@ impl Log {
             position: 0,
             offset: offsets.start.max(self.log_start),
             reason: format!(
-                "the segment file is missing, and the next one starts at offset {}",
+                "the segment file is missing or was cut short, and the next one starts at offset {}",
                 offsets.end
             ),
             closed_size: Some(0),
@@ -408,18 +404,30 @@ impl Log {
         self.missing_segments().map(describe).collect()
     }
 
-    /// Returns the start of each segment whose base offset is at least `base`, including the missing ones.
+    /// Returns the start of each segment whose base offset is at least `base`, including the missing ones. Adds the
+    /// last offset of each closed one, because another replica's file may have been cut short.
     #[must_use]
     pub fn segment_starts_from(&self, base: Offset) -> Vec<SegmentStart> {
-        let mut starts = Vec::new();
+        let mut offsets = Vec::new();
         for segment in self.segments.iter().filter(|segment| segment.base >= base) {
-            let offset = segment.base.max(self.log_start);
-            starts.push(SegmentStart {
-                offset,
-                may_be_compacted: self.may_have_gap_before(offset.plus(1)),
-            });
+            if segment.base > base {
+                offsets.push(segment.base.plus(-1).max(self.log_start));
+            }
+            offsets.push(segment.base.max(self.log_start));
         }
-        starts
+        offsets.dedup();
+
+        let to_start = |offset: Offset| SegmentStart {
+            offset,
+            may_be_compacted: self.may_have_gap_before(offset.plus(1)),
+        };
+        offsets.into_iter().map(to_start).collect()
+    }
+
+    /// Returns the end offset of the segment that contains `offset`.
+    #[must_use]
+    pub fn end_of_segment_with(&self, offset: Offset) -> Offset {
+        self.segment_end(self.segment_index_for(offset))
     }
 
     /// Starts verifying the local segment that contains `from`, at or shortly before that offset. Returns `None` if the
@@ -483,7 +491,6 @@ impl Log {
             log_start: self.log_start,
             size: self.segments[segment_index].size,
             is_closed,
-            may_end_early: !is_closed || may_be_compacted,
             epochs: self.epochs.clone(),
             truncation_count: self.truncation_count,
             position,
@@ -522,16 +529,7 @@ impl Log {
         &self,
         segment_index: usize,
     ) -> Result<BTreeMap<Offset, TxnEntry>, DiskError> {
-        if !self.segments[segment_index].has_aborted {
-            return Ok(BTreeMap::new());
-        }
-
-        let path = self.segment_path(segment_index, "txnindex");
-        let bytes = self
-            .disk
-            .read(&path)
-            .map_err(DiskError::context("read", &path))?
-            .unwrap_or_default();
+        let bytes = self.read_txn_index_file(&self.segments[segment_index])?;
 
         Ok(TxnEntry::parse_all(&bytes)
             .map(|entry| (entry.last_offset, entry))

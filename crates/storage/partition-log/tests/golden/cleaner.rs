@@ -682,9 +682,10 @@ fn log_that_has_lost_its_transaction_index_is_not_compacted() {
     );
     log.roll().unwrap();
 
-    for name in read_partition_files(&disk).keys() {
+    // The log itself notices an index that has become shorter.
+    for (name, bytes) in read_partition_files(&disk) {
         if name.ends_with(".txnindex") {
-            disk.overwrite(&Path::new(PARTITION_DIR).join(name), &[]);
+            disk.overwrite(&Path::new(PARTITION_DIR).join(name), &vec![0; bytes.len()]);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tests of `read_committed` reads from a log that lacks the segment with an abort marker.
+//! Tests of reads from a log that lacks the segment with an abort marker, or its transaction index.
 
 use super::run_group_commit;
 use crate::partition::testing::{elect_leader, new_leader_partition, sample_batch};
@@ -15,6 +15,7 @@ use types::{ApiError, ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId,
 const PRODUCER: (ProducerId, ProducerEpoch) = (ProducerId(7), ProducerEpoch(0));
 const ABORTED_RECORD: Offset = Offset(1);
 const ABORT_MARKER: Offset = Offset(2);
+const AFTER_MARKER: Offset = Offset(3);
 
 fn transactional_batch(base_sequence: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions {
@@ -117,20 +118,42 @@ fn transaction_with_a_missing_marker_is_not_served_while_a_repair_is_possible() 
     }
 }
 
+/// Regression test: consumers continued after the gap, and coordinators loaded their state without it.
 #[test]
-fn only_replica_treats_a_transaction_with_a_missing_marker_as_aborted() {
+fn only_replica_fails_the_reads_of_a_missing_segment() {
     let (partition, disk) = partition_without_abort_marker(&["log", "txnindex"]);
     restart(&partition, &disk);
 
-    let before = read_committed(&partition, Offset::ZERO).unwrap();
-    let aborted = before.aborted.unwrap();
-    assert_eq!(aborted.len(), 1);
-    assert_eq!(aborted[0].first_offset, ABORTED_RECORD);
+    for offset in [ABORTED_RECORD, ABORT_MARKER] {
+        let read = read_committed(&partition, offset).err();
+        assert_eq!(read.unwrap().code, ErrorCode::CorruptMessage);
+    }
+    let internal = partition.read_internal(ABORT_MARKER, 1 << 20);
+    assert_eq!(internal.unwrap_err().code, ErrorCode::CorruptMessage);
 
-    // The consumer gets no abort marker, so it would discard the committed transaction too.
-    let after = read_committed(&partition, ABORT_MARKER).unwrap();
+    let after = read_committed(&partition, AFTER_MARKER).unwrap();
     assert!(after.slice.is_some());
     assert_eq!(after.aborted, Some(Vec::new()));
+}
+
+#[test]
+fn transaction_index_that_the_scrubber_has_found_wrong_is_not_used() {
+    let (partition, disk) = partition_without_abort_marker(&[]);
+    let start = partition.log_end();
+    partition
+        .append_internal(&transactional_batch(2), Timestamp(0))
+        .unwrap();
+    append_marker(&partition, TransactionOutcome::Abort);
+
+    let producer_id_byte = 9;
+    disk.flip_bit(&segment_file(AFTER_MARKER, "txnindex"), producer_id_byte, 0);
+    let mut scan = partition.start_verification(AFTER_MARKER).unwrap().unwrap();
+    let corruption = scan.verify_next(1 << 20).unwrap_err();
+    assert!(corruption.offset > start);
+    assert!(partition.record_corruption(&corruption));
+
+    let read = read_committed(&partition, AFTER_MARKER).err();
+    assert_eq!(read.unwrap().code, ErrorCode::CorruptMessage);
 }
 
 #[test]
@@ -155,6 +178,6 @@ fn log_opens_although_a_corrupt_batch_hides_the_open_transactions() {
     let before = read_committed(&partition, Offset::ZERO).err();
     assert_eq!(before.unwrap().code, ErrorCode::CorruptMessage);
 
-    let after = read_committed(&partition, ABORT_MARKER).unwrap();
+    let after = read_committed(&partition, AFTER_MARKER).unwrap();
     assert!(after.slice.is_some());
 }

@@ -295,12 +295,18 @@ async fn scrub_finds_and_repairs_damage_that_no_client_reads() {
     create_filled_topic(&cluster, "short", &[2, 3]).await;
     let intact = segment_bytes(&cluster, 2, "short");
     cluster.stop(2).await;
-    // Split the segment in two, and leave out the third batch.
+    // Split the segment in two, and let the node list both.
     let batch_bytes = intact.len() / RECORDS as usize;
-    std::fs::write(segment(&cluster, 2, "short"), &intact[..2 * batch_bytes])
+    std::fs::write(segment(&cluster, 2, "short"), &intact[..3 * batch_bytes])
         .expect("the segment is writable");
     let second = cluster.log_dir(2).join("short-0/00000000000000000003.log");
     std::fs::write(second, &intact[3 * batch_bytes..]).expect("the directory is writable");
+    cluster.start_node(2);
+    cluster.wait_ready().await;
+    cluster.stop(2).await;
+
+    std::fs::write(segment(&cluster, 2, "short"), &intact[..2 * batch_bytes])
+        .expect("the segment is writable");
     cluster.start_node(2);
     wait_until("the replica is rebuilt", async || {
         segment_bytes(&cluster, 2, "short") == intact

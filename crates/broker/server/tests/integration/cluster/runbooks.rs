@@ -72,7 +72,7 @@ async fn assert_has_all_records(cluster: &Cluster, topic: &str) {
 
 /// Regression test: the log start offset of the damaged replica moved, and the intact replicas later followed it.
 #[tokio::test]
-async fn removed_segments_are_fetched_again_and_an_only_replica_serves_the_rest() {
+async fn lost_segments_are_fetched_again_and_an_only_replica_reports_them() {
     let mut cluster = Cluster::start_with("removed-segments", 2, 1, &[]);
     cluster.wait_ready().await;
     create_filled_topic(&cluster, "oldest", &[2, 1], &[]).await;
@@ -101,8 +101,6 @@ async fn removed_segments_are_fetched_again_and_an_only_replica_serves_the_rest(
     assert_eq!(intact_inode(&cluster), inode_before);
 
     let client = connect_client(&cluster).await;
-    let rest = consume_values(&client, "alone", RECORDS as usize - 1).await;
-    assert_eq!(rest, Vec::from_iter(1..RECORDS));
     let problem = await_problem(
         &Admin::new(client),
         "alone-0",
@@ -114,6 +112,11 @@ async fn removed_segments_are_fetched_again_and_an_only_replica_serves_the_rest(
             .detail
             .is_some_and(|detail| detail.contains("segment file is missing"))
     );
+
+    let admin = Admin::new(connect_client(&cluster).await);
+    admin.delete_records("alone", 0, 1).await.unwrap();
+    let rest = consume_values(admin.client(), "alone", RECORDS as usize - 1).await;
+    assert_eq!(rest, Vec::from_iter(1..RECORDS));
 }
 
 /// Regression test: two replicas that lacked the same segment were never repaired, and the third gave up its copy of

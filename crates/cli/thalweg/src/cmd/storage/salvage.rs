@@ -18,7 +18,7 @@ use partition_log::{
 use raft_runtime::{METADATA_DIR, MetadataCopy};
 use segment::{SalvagedSegment, SegmentBounds, SegmentEnd};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
@@ -171,6 +171,8 @@ struct DamagedLog {
     dir: PathBuf,
     /// The base offsets of the segments that exist or should exist.
     bases: Vec<Offset>,
+    /// The segment list, with the sizes that it knows.
+    listed: BTreeMap<Offset, Option<u64>>,
     log_start: Offset,
     /// The offset below which the records and their leader epochs were synced.
     synced_end: Offset,
@@ -226,7 +228,9 @@ impl DamagedLog {
         let offset_in =
             |checkpoint: &OffsetCheckpoint| checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO);
 
+        let listed = listed_segments(&disk, &dir).map_err(Failure::msg)?;
         let mut bases = segment_bases(&disk, &dir, tp)?;
+        bases.extend(listed.keys());
 
         let log_start = offset_in(&load_checkpoint(checkpoint_name::LOG_START)?);
         // With every segment lost, the log still needs one to hold the empty batches for the lost offsets.
@@ -250,6 +254,7 @@ impl DamagedLog {
 
         Ok(DamagedLog {
             bases: bases.into_iter().collect(),
+            listed,
             log_start,
             synced_end,
             known_end: synced_end.max(high_watermark),
@@ -282,7 +287,7 @@ impl DamagedLog {
         let bytes = read_readable_blocks(&path).map_err(path_error(&path))?;
 
         let end = match self.bases.get(index + 1) {
-            Some(next) if bytes.is_some() && *next <= self.compacted_end => {
+            Some(next) if self.may_end_before(index, bytes.as_deref(), *next) => {
                 SegmentEnd::AtMost(*next)
             }
             Some(next) => SegmentEnd::Exactly(*next),
@@ -297,6 +302,18 @@ impl DamagedLog {
 
         segment::salvage(&bytes.unwrap_or_default(), &bounds)
             .map_err(|error| Failure::msg(format!("{}: {error}", path.display())))
+    }
+
+    /// Returns whether a gap between a segment's file, which holds `bytes`, and offset `next` can be healthy.
+    fn may_end_before(&self, index: usize, bytes: Option<&[u8]>, next: Offset) -> bool {
+        let Some(bytes) = bytes else {
+            return false;
+        };
+
+        match self.listed.get(&self.bases[index]) {
+            Some(Some(listed_size)) => bytes.len() as u64 >= *listed_size,
+            Some(None) | None => next <= self.compacted_end,
+        }
     }
 
     fn segment_path(&self, index: usize) -> PathBuf {
@@ -326,14 +343,14 @@ impl DamagedLog {
     }
 }
 
-/// Returns the base offsets of the segments that exist or should exist in the partition directory `dir`. Fails if a
-/// compaction was interrupted.
+/// Returns the base offsets of the segment files in the partition directory `dir`. Fails if a compaction was
+/// interrupted.
 fn segment_bases(
     disk: &RealDisk,
     dir: &Path,
     tp: &TopicPartition,
 ) -> Result<BTreeSet<Offset>, Failure> {
-    let mut bases = BTreeSet::from_iter(listed_segments(disk, dir).map_err(Failure::msg)?);
+    let mut bases = BTreeSet::new();
 
     for (name, _) in disk.list_names(dir).map_err(path_error(dir))? {
         if name.ends_with(".swap") {

@@ -163,18 +163,6 @@ impl CorruptionCounts {
     }
 }
 
-/// Returns whether truncating the file at byte `at` goes undetected when the log is opened. This is the case at a batch
-/// boundary in any segment but the last: the segment still looks intact, and only a scan of all segments, such as
-/// `storage verify`, notices the missing offsets. Truncation of the last segment is detected because the log end offset
-/// is known.
-fn is_undetectable_truncation(name: &str, bytes: &[u8], at: usize) -> bool {
-    let mut end = 0;
-    while name.ends_with(".log") && end < at {
-        end += 12 + u32::from_be_bytes(bytes[end + 8..end + 12].try_into().unwrap()) as usize;
-    }
-    name.ends_with(".log") && end == at && at > 0 && !name.starts_with(LAST_SEGMENT_NAME)
-}
-
 /// Returns whether corruption of this byte can be detected by a checksum or an ordering check.
 fn is_detectable(name: &str, bytes: &[u8], at: usize) -> bool {
     if !name.ends_with(".log") {
@@ -206,14 +194,12 @@ fn try_all_corruptions(
     let mut seen = CorruptionCounts::default();
     for (number, (name, bytes)) in files.iter().enumerate() {
         for at in 0..bytes.len() {
-            if recovery_point == 0 || !is_undetectable_truncation(name, bytes, at) {
-                let context = format!("{name} truncated at {at}");
-                seen.check_and_count_outcome(
-                    open_with_changed_file(&files, (number, &bytes[..at]), clean, recovery_point),
-                    least(name),
-                    &context,
-                );
-            }
+            let context = format!("{name} truncated at {at}");
+            seen.check_and_count_outcome(
+                open_with_changed_file(&files, (number, &bytes[..at]), clean, recovery_point),
+                least(name),
+                &context,
+            );
             if !is_detectable(name, bytes, at) {
                 continue;
             }

@@ -40,7 +40,7 @@ fn can_invent_loss(interrupt: Interruption) -> bool {
         log.sync_dir().unwrap();
 
         let listed = listed_segments(&disk.crash(), Path::new(PARTITION_DIR)).unwrap();
-        listed.iter().any(|base| *base < log.log_start())
+        listed.keys().any(|base| *base < log.log_start())
     })
 }
 
@@ -93,7 +93,7 @@ fn removal_keeps_the_other_segments_listed() {
     let (_active, closed) = log.segments.split_last().unwrap();
     let listed = listed_segments(&disk.crash(), Path::new(PARTITION_DIR)).unwrap();
     assert_eq!(
-        listed,
+        Vec::from_iter(listed.into_keys()),
         Vec::from_iter(closed.iter().map(|segment| segment.base))
     );
 }

@@ -133,7 +133,7 @@ fn closed_segment_that_lost_whole_batches_is_found() {
     log.close().unwrap();
     disk.overwrite(&path, &intact[..intact.len() / 2]);
     let (mut log, _) = reopen_log(&disk, true, Offset(10)).unwrap();
-    let corruption = scan(&mut log, 0).unwrap();
+    let corruption = log.missing_segment_damage().remove(0);
     assert_eq!(corruption.offset, Offset(4));
     assert_eq!(
         log.patch(&corruption, &intact[intact.len() / 2..]).unwrap(),
@@ -164,6 +164,14 @@ fn missing_or_damaged_transaction_index_is_found() {
         "the replica should be rebuilt"
     );
     disk.remove_file(&path).unwrap();
+    let started = log.start_verification(Offset::ZERO);
+    assert!(started.is_err_and(|error| error.is_not_found()));
+
+    // Without the transaction index list, only a scan notices the loss.
+    log.close().unwrap();
+    let list = Path::new(PARTITION_DIR).join(crate::log::files::TXN_INDEX_LIST_FILE);
+    disk.remove_file(&list).unwrap();
+    let (mut log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
     assert_eq!(scan(&mut log, 0).unwrap().offset, Offset(4));
 }
 
