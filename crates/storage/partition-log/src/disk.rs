@@ -150,6 +150,16 @@ pub trait Disk: Send + Sync + Debug {
     ///
     /// Returns any I/O error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// Prepares a file for a truncation at `position`, so that the bytes which `sendfile` has queued in a socket keep
+    /// their values. May append zeros to the file.
+    ///
+    /// # Errors
+    ///
+    /// Returns any I/O error.
+    fn detach_sent_pages(&self, path: &Path, position: u64) -> io::Result<()> {
+        let _ = (path, position);
+        Ok(())
+    }
     /// Syncs a directory, making its entries durable.
     ///
     /// # Errors

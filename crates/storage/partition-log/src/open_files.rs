@@ -163,6 +163,9 @@ impl DiskWrapper for FileLimitedDisk {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.with_descriptor(|| self.disk.remove_dir_all(path))
     }
+    fn detach_sent_pages(&self, path: &Path, position: u64) -> io::Result<()> {
+        self.with_descriptor(|| self.disk.detach_sent_pages(path, position))
+    }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.with_descriptor(|| self.disk.sync_dir(path))
     }

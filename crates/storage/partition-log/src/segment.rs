@@ -868,7 +868,8 @@ impl Segment {
         if let Some(open_file) = self.open_file() {
             open_file.invalidate_readers();
         }
-        file.set_len(size)
+        disk.detach_sent_pages(&log, size)
+            .and_then(|()| file.set_len(size))
             .map_err(DiskError::context("cut", &log))?;
 
         self.size = size;

@@ -2,6 +2,7 @@
 
 mod capacity;
 mod emergency_space;
+mod folios;
 mod removal;
 
 pub use capacity::is_same_file_system;
@@ -300,6 +301,10 @@ impl Disk for RealDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         removal::remove_dir_all(path)
+    }
+
+    fn detach_sent_pages(&self, path: &Path, position: u64) -> io::Result<()> {
+        folios::detach(path, position)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {

@@ -60,6 +60,10 @@ pub trait DiskWrapper: Send + Sync + Debug {
         self.inner_disk().remove_dir_all(path)
     }
     /// Delegates to the wrapped disk by default.
+    fn detach_sent_pages(&self, path: &Path, position: u64) -> io::Result<()> {
+        self.inner_disk().detach_sent_pages(path, position)
+    }
+    /// Delegates to the wrapped disk by default.
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.inner_disk().sync_dir(path)
     }
@@ -119,6 +123,9 @@ impl<T: DiskWrapper> Disk for T {
     }
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         DiskWrapper::remove_dir_all(self, path)
+    }
+    fn detach_sent_pages(&self, path: &Path, position: u64) -> io::Result<()> {
+        DiskWrapper::detach_sent_pages(self, path, position)
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         DiskWrapper::sync_dir(self, path)

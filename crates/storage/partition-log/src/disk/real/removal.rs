@@ -3,15 +3,16 @@
 //! Some file systems report freed blocks to the device immediately (`discard`). A device can take half a millisecond
 //! per MiB and completes no sync in the meantime, so removing a 1 GiB segment would stall every producer for half a
 //! second. The file is therefore unlinked first and then truncated in small steps. While removing 100 MiB on a virtual
-//! disk, this reduced the longest sync from 45 ms to 4 ms.
+//! disk, steps of 1 MiB reduced the longest sync from 45 ms to 4 ms.
+//!
+//! Each step ends at a multiple of the largest folio, because any other cut can zero bytes that wait in a socket.
 
+use super::folios::max_folio_bytes;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Number of bytes by which a file that is being removed is truncated at a time.
-const TRUNCATE_STEP_BYTES: u64 = 1 << 20;
 /// The unit in which `stat(2)` counts the blocks of a file.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -37,11 +38,11 @@ pub(super) fn remove_dir_all(path: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(path)
 }
 
-/// Opens the file for incremental truncation if it is larger than `TRUNCATE_STEP_BYTES`. Returns `None` if the file is
+/// Opens the file for incremental truncation if it is larger than one step. Returns `None` if the file is
 /// smaller or not writable, in which case it is removed all at once.
 fn open_if_large(path: &Path) -> Option<File> {
     let metadata = std::fs::symlink_metadata(path).ok()?;
-    if !metadata.is_file() || metadata.blocks() * STAT_BLOCK_BYTES <= TRUNCATE_STEP_BYTES {
+    if !metadata.is_file() || metadata.blocks() * STAT_BLOCK_BYTES <= max_folio_bytes() {
         return None;
     }
 
@@ -56,24 +57,29 @@ fn free_blocks(file: &File) -> io::Result<()> {
         return Ok(());
     }
 
-    let step_count = metadata.len().div_ceil(TRUNCATE_STEP_BYTES);
+    let step_bytes = max_folio_bytes();
+    let step_count = metadata.len().div_ceil(step_bytes);
     for step in (0..step_count).rev() {
-        file.set_len(step * TRUNCATE_STEP_BYTES)?;
+        file.set_len(step * step_bytes)?;
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{TRUNCATE_STEP_BYTES, open_if_large, remove_dir_all, remove_file};
+    use super::{max_folio_bytes, open_if_large, remove_dir_all, remove_file};
     use std::os::unix::fs::MetadataExt;
     use test_util::TempDir;
+
+    fn step_bytes() -> usize {
+        usize::try_from(max_folio_bytes()).unwrap()
+    }
 
     #[test]
     fn large_file_blocks_are_freed_even_if_still_open() {
         let dir = TempDir::new("removal");
         let path = dir.join("large");
-        std::fs::write(&path, vec![7; 3 * TRUNCATE_STEP_BYTES as usize + 1]).unwrap();
+        std::fs::write(&path, vec![7; step_bytes() + 1]).unwrap();
         let file = open_if_large(&path).expect("the file should count as large");
         remove_file(&path).unwrap();
         assert!(!path.exists());
@@ -90,7 +96,7 @@ mod tests {
     fn removal_does_not_truncate_file_with_another_hard_link() {
         let dir = TempDir::new("links");
         let (segments, backup) = (dir.join("topic-0"), dir.join("backup"));
-        let bytes = vec![7; 2 * TRUNCATE_STEP_BYTES as usize];
+        let bytes = vec![7; step_bytes() + 1];
         std::fs::create_dir(&segments).unwrap();
         std::fs::write(segments.join("large"), &bytes).unwrap();
         std::fs::hard_link(segments.join("large"), &backup).unwrap();

@@ -50,6 +50,9 @@ impl Disk for CallRecorder {
     fn remove_dir_all(&self, _path: &Path) -> io::Result<()> {
         self.record_call("remove_dir_all", ())
     }
+    fn detach_sent_pages(&self, _path: &Path, _position: u64) -> io::Result<()> {
+        self.record_call("detach_sent_pages", ())
+    }
     fn sync_dir(&self, _path: &Path) -> io::Result<()> {
         self.record_call("sync_dir", ())
     }
@@ -146,6 +149,7 @@ fn every_disk_call_is_forwarded() {
     disk.rename(path, path).unwrap();
     disk.remove_file(path).unwrap();
     disk.remove_dir_all(path).unwrap();
+    disk.detach_sent_pages(path, 1).unwrap();
     disk.sync_dir(path).unwrap();
     disk.sync_filesystem(path).unwrap();
     disk.disk_space(path).unwrap();
@@ -163,6 +167,7 @@ fn every_disk_call_is_forwarded() {
         "rename",
         "remove_file",
         "remove_dir_all",
+        "detach_sent_pages",
         "sync_dir",
         "sync_filesystem",
         "space",
