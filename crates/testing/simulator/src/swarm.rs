@@ -56,6 +56,8 @@ pub enum Factor {
     LastingFaults,
     /// One machine's clock is wrong by more than any retention time.
     WrongClocks,
+    /// A closed segment of a stopped replica loses its last batches.
+    CutSegments,
     /// A closed segment is removed from a stopped replica.
     RemovedSegments,
     /// The controllers get an older copy of the metadata at the end of the run.
@@ -84,7 +86,7 @@ impl Factor {
         Factor::Deployments,
     ];
 
-    const FAULTS: [Factor; 11] = [
+    const FAULTS: [Factor; 12] = [
         Factor::PowerLosses,
         Factor::Kills,
         Factor::DiskErrors,
@@ -96,6 +98,7 @@ impl Factor {
         Factor::Panics,
         Factor::LastingFaults,
         Factor::WrongClocks,
+        Factor::CutSegments,
     ];
 
     const OPERATOR_ACTIONS: [Factor; 5] = [

@@ -565,6 +565,11 @@ fn swarm_run_recovers_from_a_panic_and_from_each_loss() {
 }
 
 #[test]
+fn swarm_run_repairs_a_cut_segment() {
+    assert_swarm_run_passes(0, &[Factor::CutSegments], &[]);
+}
+
+#[test]
 fn health_check_reports_a_lasting_outage() {
     let has_outage = |seed| {
         let counts = assert_swarm_run_passes(seed, &[Factor::LastingFaults], &[]);

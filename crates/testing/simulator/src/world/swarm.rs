@@ -30,6 +30,7 @@ enum Episode {
     WrongClock,
     Panic,
     RemovedSegment,
+    CutSegment,
     ReplacedDisk,
     DeadNode,
 }
@@ -59,6 +60,7 @@ impl Simulation {
                 Episode::WrongClock => self.run_wrong_clock_episode().await,
                 Episode::Panic => self.run_panic_episode().await,
                 Episode::RemovedSegment => self.run_removed_segment_episode().await,
+                Episode::CutSegment => self.run_cut_segment_episode().await,
                 Episode::ReplacedDisk => self.run_replaced_disk_episode().await,
                 Episode::DeadNode => self.run_dead_node_episode().await,
             }
@@ -126,6 +128,9 @@ impl Simulation {
         }
         if self.options.has_factor(Factor::RemovedSegments) {
             episodes.push(Episode::RemovedSegment);
+        }
+        if self.options.has_factor(Factor::CutSegments) {
+            episodes.push(Episode::CutSegment);
         }
         if self.options.has_factor(Factor::ReplacedDisks) {
             episodes.push(Episode::ReplacedDisk);

@@ -1,4 +1,4 @@
-//! An episode in which an operator removes a closed segment from a stopped replica. The replica must be repaired.
+//! Episodes in which a stopped replica loses a closed segment, or the last batches of one. It must be repaired.
 
 use crate::model::ReplicaDamage;
 use crate::partition_keys::key_of;
@@ -13,8 +13,19 @@ use std::path::{Path, PathBuf};
 /// How long to wait for a replica to have a closed segment, in milliseconds.
 const SEGMENT_WAIT_MS: i64 = 5_000;
 
+/// Damages a segment file on a machine.
+type SegmentDamage = fn(&mut Simulation, usize, &Path);
+
 impl Simulation {
     pub(in crate::world) async fn run_removed_segment_episode(&mut self) {
+        self.run_segment_loss(Simulation::remove_segment).await;
+    }
+
+    pub(in crate::world) async fn run_cut_segment_episode(&mut self) {
+        self.run_segment_loss(Simulation::cut_segment).await;
+    }
+
+    async fn run_segment_loss(&mut self, damage: SegmentDamage) {
         let faults = self.options.faults;
         self.options.faults.disk_errors = false;
         let at = self.episodes.pick(self.options.broker_indexes());
@@ -30,7 +41,7 @@ impl Simulation {
             let view = &views[self.episodes.pick(0..views.len())];
 
             self.stop_and_wait(at).await;
-            if self.remove_closed_segment(at, view) {
+            if self.damage_closed_segment(at, view, damage) {
                 self.expect_repair(at, view).await;
                 self.check_start_of_repaired_log(at, view);
             }
@@ -66,34 +77,23 @@ impl Simulation {
         segments.into_iter().map(|(path, _)| path).collect()
     }
 
-    /// Removes a closed segment, with or without its indexes. Returns false if the replica has none left.
-    fn remove_closed_segment(&mut self, at: usize, view: &PartitionView) -> bool {
+    /// Damages one of a replica's closed segments. Returns false if it has none left.
+    fn damage_closed_segment(
+        &mut self,
+        at: usize,
+        view: &PartitionView,
+        damage: SegmentDamage,
+    ) -> bool {
         let segments = self.closed_segments(at, view);
         if segments.is_empty() || self.is_finished() {
             return false;
         }
 
         let position = self.episodes.pick(0..segments.len());
-        let segment = &segments[position];
-        let removes_indexes = self.episodes.rng.below(2) == 0;
-
-        let disk = &self.machines[at].disk;
-        let dir = segment
-            .parent()
-            .expect("a segment should be in a directory");
-        for entry in disk.list_entries(dir).expect("the directory was just read") {
-            let path = dir.join(&entry.name);
-            if path == *segment || (removes_indexes && is_index_of(&path, segment)) {
-                disk.remove_file(&path)
-                    .expect("the disk should have no faults");
-            }
-        }
-        disk.sync_dir(dir).expect("the disk should have no faults");
+        damage(self, at, &segments[position]);
 
         self.trace
-            .record("remove segment", [at as i64, position as i64, 0, 0]);
-        self.replica_changes.text += &format!("removed {} on node {}\n", segment.display(), at + 1);
-        self.observed.insert(Factor::RemovedSegments);
+            .record("damage segment", [at as i64, position as i64, 0, 0]);
         self.model.damage = Some(ReplicaDamage {
             machine: at,
             key: key_of(view),
@@ -102,6 +102,47 @@ impl Simulation {
             harmless_at: None,
         });
         true
+    }
+
+    /// Removes a segment, with or without its indexes.
+    fn remove_segment(&mut self, at: usize, segment: &Path) {
+        let removes_indexes = self.episodes.rng.below(2) == 0;
+
+        let disk = &self.machines[at].disk;
+        let dir = segment
+            .parent()
+            .expect("a segment should be in a directory");
+        for entry in disk.list_entries(dir).expect("the directory was just read") {
+            let path = dir.join(&entry.name);
+            if path == segment || (removes_indexes && is_index_of(&path, segment)) {
+                disk.remove_file(&path)
+                    .expect("the disk should have no faults");
+            }
+        }
+        disk.sync_dir(dir).expect("the disk should have no faults");
+
+        self.replica_changes.text += &format!("removed {} on node {}\n", segment.display(), at + 1);
+        self.observed.insert(Factor::RemovedSegments);
+    }
+
+    /// Cuts a segment at the start of a batch, so that what remains looks intact.
+    fn cut_segment(&mut self, at: usize, segment: &Path) {
+        let disk = &self.machines[at].disk;
+        let bytes = disk.read(segment).expect("the disk should have no faults");
+        let bytes = bytes.expect("the segment was just read");
+
+        let batches = Batches::new(&bytes).map_while(Result::ok);
+        let sizes = Vec::from_iter(batches.map(|batch| batch.header.size));
+        let kept_count = self.episodes.pick(0..sizes.len());
+        let len: usize = sizes[..kept_count].iter().sum();
+        disk.overwrite(segment, &bytes[..len]);
+
+        self.replica_changes.text += &format!(
+            "cut {} to {len} bytes on node {}\n",
+            segment.display(),
+            at + 1
+        );
+        self.observed.insert(Factor::CutSegments);
     }
 
     /// Checks that the replica has not taken the absence of its oldest segment for a deletion. The model does not know
