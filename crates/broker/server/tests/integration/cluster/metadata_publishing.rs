@@ -26,8 +26,9 @@ static PUBLISHER_GUARD_SENDER: OnceLock<tokio::sync::mpsc::Sender<BlockedPublish
 
 /// A replacement for the node's `release_memory` function that blocks the metadata publisher. It sends a guard to the
 /// test and returns when the test drops that guard.
-fn block_publisher(_: bool) {
-    let Some(guard_tx) = PUBLISHER_GUARD_SENDER.get() else {
+fn block_publisher(releases_all: bool) {
+    // The housekeeping thread calls this periodically too, but never to release all memory.
+    let Some(guard_tx) = PUBLISHER_GUARD_SENDER.get().filter(|_| releases_all) else {
         return;
     };
     let (guard, ended) = mpsc::sync_channel(0);
@@ -158,6 +159,8 @@ async fn txn_markers_are_written_to_a_new_topic_before_its_metadata_is_published
     .await;
     drop(first_guard);
     let second_guard = guard_rx.recv().await;
+    // A further guard would stay in the channel, and block the publisher forever.
+    drop(guard_rx);
 
     producer
         .commit()
