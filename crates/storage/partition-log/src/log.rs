@@ -22,6 +22,7 @@ mod max_timestamp;
 mod max_timestamp_scan;
 mod open;
 mod producer_recovery;
+mod rare_state;
 mod read;
 mod recover;
 mod repair;
@@ -120,14 +121,12 @@ pub struct Log {
     /// The local log start offset.
     log_start: Offset,
     /// The log start offset, if the oldest records exist only in tiered storage. It is then lower than the `log_start`
-    /// field, which holds the local log start offset. `None` if all records are on local disk.
-    tiered_start: Option<Offset>,
+    /// field, which holds the local log start offset. [`Offset::NONE`] if all records are on local disk.
+    tiered_start: Offset,
     /// The offset up to which the log has been uploaded to tiered storage. See the `tiered` module.
     remote_end_offset: Offset,
     /// Whether retention keeps uploaded segments too, because this node cannot read from tiered storage.
     keeps_uploaded_segments: bool,
-    /// The most by which the clock that sets the files' modification times is known to have been behind.
-    file_clock_lag_ms: u64,
     log_end: Offset,
     recovery_point: Offset,
     /// Read this with [`Log::synced_offset`], because it can be below the recovery point.
@@ -138,8 +137,6 @@ pub struct Log {
     remaining_deferrals: u8,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
     first_dirty_offset: Offset,
-    /// The time at which the `compaction_lag` module last rolled a segment, or [`Timestamp::NONE`].
-    last_overdue_roll: Timestamp,
     /// See the `tombstone_removal` module.
     tombstone_removal_offset: Offset,
     producers: ProducerStates,
@@ -166,8 +163,7 @@ pub struct Log {
     needs_write_on_close: bool,
     /// Offset of the producer snapshot written by the last flush, or [`Offset::NONE`]. The next flush replaces it.
     flushed_snapshot_offset: Offset,
-    /// The transaction index list as the last flush wrote it, or as it was found when the log was opened.
-    flushed_txn_indexes: txn_index_list::TxnIndexList,
+    rare: rare_state::RareState,
     /// Whether the log is listed in [`crate::LogDirChanges::advanced`].
     has_high_watermark_advanced: bool,
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
@@ -197,7 +193,12 @@ impl Log {
     /// Returns the log start offset: the first offset readable locally or from tiered storage.
     #[must_use]
     pub fn log_start(&self) -> Offset {
-        self.tiered_start.unwrap_or(self.log_start)
+        self.tiered_start().unwrap_or(self.log_start)
+    }
+
+    /// Returns the log start offset if it is below the local one.
+    fn tiered_start(&self) -> Option<Offset> {
+        (self.tiered_start != Offset::NONE).then_some(self.tiered_start)
     }
 
     /// Returns the log end offset, which the next record will get.
@@ -235,7 +236,7 @@ impl Log {
         self.config = config.into();
         if !self.config.tiered {
             // Without tiered storage, the log consists only of its local segments.
-            self.tiered_start = None;
+            self.tiered_start = Offset::NONE;
             self.remote_end_offset = Offset::ZERO;
         }
     }

@@ -109,8 +109,8 @@ pub(crate) struct Segment {
     first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
-    /// The size that the `.txnindex` file must have, or 0 if none is needed.
-    pub(crate) txn_index_bytes: u64,
+    /// See [`Segment::txn_index_bytes`]. An index is smaller than its segment, so 32 bits suffice.
+    txn_index_bytes: u32,
     /// Whether the `.index` and `.timeindex` files have been created.
     has_index_files: bool,
     /// Whether this is an empty placeholder for a closed segment whose file has vanished.
@@ -241,6 +241,16 @@ impl Segment {
     /// Returns whether a `.txnindex` file must exist. Most logs have no transactions, so their fetches skip the lookup.
     pub(crate) fn has_aborted(&self) -> bool {
         self.txn_index_bytes > 0
+    }
+
+    /// Returns the size that the `.txnindex` file must have, or 0 if none is needed.
+    pub(crate) fn txn_index_bytes(&self) -> u64 {
+        self.txn_index_bytes.into()
+    }
+
+    /// Records that the `.txnindex` file now has `bytes`.
+    pub(crate) fn on_txn_index_resized(&mut self, bytes: u64) {
+        self.txn_index_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     }
 
     /// Appends a batch.

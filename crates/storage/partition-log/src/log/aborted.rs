@@ -58,7 +58,7 @@ impl Log {
             .map_err(DiskError::context("read", &path))?;
 
         match contents {
-            Some(bytes) if bytes.len() as u64 >= segment.txn_index_bytes => Ok(bytes),
+            Some(bytes) if bytes.len() as u64 >= segment.txn_index_bytes() => Ok(bytes),
             Some(_) | None => {
                 let error = std::io::Error::new(ErrorKind::NotFound, "entries are missing");
                 Err(DiskError::context("read", &path)(error))
@@ -87,7 +87,8 @@ impl Log {
             .map_err(DiskError::context("append to", &file_path))?;
 
         // Not the file's length, which would hide that the file has lost its earlier entries.
-        self.segments[segment_index].txn_index_bytes += bytes.len() as u64;
+        let segment = &mut self.segments[segment_index];
+        segment.on_txn_index_resized(segment.txn_index_bytes() + bytes.len() as u64);
         self.schedule_sync(self.segments[segment_index].base, "txnindex");
         Ok(())
     }
@@ -100,7 +101,7 @@ impl Log {
     ) -> Result<(), DiskError> {
         let path = self.segment_path(segment_index, "txnindex");
         if entries.is_empty() {
-            self.segments[segment_index].txn_index_bytes = 0;
+            self.segments[segment_index].on_txn_index_resized(0);
             return self.remove_file_if_exists(&path);
         }
 
@@ -113,7 +114,7 @@ impl Log {
             .replace_atomically(&path, &bytes)
             .map_err(DiskError::context("write", &path))?;
 
-        self.segments[segment_index].txn_index_bytes = bytes.len() as u64;
+        self.segments[segment_index].on_txn_index_resized(bytes.len() as u64);
         Ok(())
     }
 
@@ -139,7 +140,7 @@ impl Log {
 
         let base = self.segments[segment_index].base;
         let retained_len = count_valid_entries(&bytes, base..end) * TxnEntry::SIZE;
-        self.segments[segment_index].txn_index_bytes = retained_len as u64;
+        self.segments[segment_index].on_txn_index_resized(retained_len as u64);
         if retained_len == bytes.len() {
             return Ok(());
         }

@@ -99,7 +99,7 @@ impl Log {
         let newest = self.segments[segment_index].largest_timestamp(
             self.disk.as_ref(),
             &self.partition_dir,
-            self.file_clock_lag_ms,
+            self.rare.file_clock_lag_ms(),
         )?;
         Ok(now.millis_since(newest) < min_lag_ms)
     }
@@ -120,9 +120,11 @@ impl Log {
         let written_at = match segment.first_timestamp(disk, &self.partition_dir)? {
             Some(first) if first.0 >= 0 => first,
             // The batch has no timestamp, but is at least as old as the segment's last write.
-            Some(_) => {
-                segment.largest_timestamp(disk, &self.partition_dir, self.file_clock_lag_ms)?
-            }
+            Some(_) => segment.largest_timestamp(
+                disk,
+                &self.partition_dir,
+                self.rare.file_clock_lag_ms(),
+            )?,
             None => return Ok(false),
         };
 
@@ -473,7 +475,7 @@ impl Log {
         if new.has_aborted {
             let path = self.partition_dir.segment_file_path(new.base, "txnindex");
             let len = self.disk.file_len(&path);
-            segment.txn_index_bytes = len.map_err(DiskError::context("measure", &path))?;
+            segment.on_txn_index_resized(len.map_err(DiskError::context("measure", &path))?);
         }
         segment.offsets = self.load_cleaned_index(new.base, "index")?;
         segment.time_index = self.load_cleaned_index(new.base, "timeindex")?;

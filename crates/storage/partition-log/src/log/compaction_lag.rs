@@ -19,8 +19,10 @@ impl Log {
         // Records with old timestamps are overdue on arrival. Without this limit, each of their batches would cause a
         // compaction of the whole log. It delays no record beyond the lag, because all have arrived since that roll.
         let max_lag_ms = self.config.max_compaction_lag_ms;
-        let has_rolled_recently = self.last_overdue_roll != Timestamp::NONE
-            && (0..max_lag_ms).contains(&now.millis_since(self.last_overdue_roll));
+        let has_rolled_recently = self
+            .rare
+            .last_overdue_roll()
+            .is_some_and(|time| (0..max_lag_ms).contains(&now.millis_since(time)));
         if has_rolled_recently {
             return Ok(());
         }
@@ -33,7 +35,7 @@ impl Log {
             return Ok(());
         }
 
-        self.last_overdue_roll = now;
+        self.rare.on_overdue_roll(now);
         self.roll()
     }
 }

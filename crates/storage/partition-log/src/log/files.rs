@@ -47,7 +47,7 @@ impl SegmentFileListing {
 
         for (base, size) in &self.logs {
             let mut segment = Segment::from_dir_listing(*base, *size);
-            segment.txn_index_bytes = self.file_size(*base, "txnindex").unwrap_or(0);
+            segment.on_txn_index_resized(self.file_size(*base, "txnindex").unwrap_or(0));
             segments.push(segment);
         }
 

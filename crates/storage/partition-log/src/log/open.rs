@@ -7,6 +7,7 @@
 use super::corruption::{corruption_error, invalid_base_offset_reason, read_error_to_log_error};
 use super::files::{SegmentFileListing, clean_up_and_list_files};
 use super::producer_recovery::NO_END;
+use super::rare_state::RareState;
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
@@ -19,7 +20,7 @@ use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, fits_relative_offset};
 use std::sync::{Arc, Weak};
-use types::{LeaderEpoch, Offset, Timestamp};
+use types::{LeaderEpoch, Offset};
 
 impl Log {
     /// Creates the empty log of a new partition, starting at `options.log_start`. The directory must be missing, or
@@ -55,10 +56,9 @@ impl Log {
             config: options.config,
             segments: vec![Segment::never_written(options.log_start)],
             log_start: options.log_start,
-            tiered_start: None,
+            tiered_start: Offset::NONE,
             remote_end_offset: Offset::ZERO,
             keeps_uploaded_segments: false,
-            file_clock_lag_ms: 0,
             log_end: options.log_start,
             recovery_point: options.log_start,
             synced_offset: Offset::ZERO,
@@ -70,7 +70,7 @@ impl Log {
             epochs: LeaderEpochs::default(),
             dir_entries_dirty: false,
             flushed_snapshot_offset: Offset::NONE,
-            flushed_txn_indexes: TxnIndexList::default(),
+            rare: RareState::default(),
             has_high_watermark_advanced: false,
             truncation_count: 0,
             txns_at_gaps: None,
@@ -78,7 +78,6 @@ impl Log {
             dir_is_new: false,
             epochs_dirty: false,
             epoch_pending: false,
-            last_overdue_roll: Timestamp::NONE,
             has_unflushed_writes: false,
             needs_write_on_close: false,
             unsynced_files: Vec::new(),
@@ -136,7 +135,7 @@ impl Log {
         let (mut log, recovery) = Log::load(disk, options, &files, segments, listener)?;
         log.reconcile_segment_list(&list)?;
 
-        log.flushed_txn_indexes = txn_indexes;
+        log.rare.on_flushed(txn_indexes);
         log.refresh_txn_index_list()?;
         Ok((log, recovery))
     }
@@ -211,7 +210,11 @@ impl Log {
         Ok(Log {
             segments,
             log_start: options.log_start.max(first_base),
-            tiered_start: starts_in_tiered_storage.then_some(options.log_start),
+            tiered_start: if starts_in_tiered_storage {
+                options.log_start
+            } else {
+                Offset::NONE
+            },
             log_end: first_base,
             recovery_point: options.recovery_point,
             synced_offset: options.synced_offset,

@@ -108,7 +108,7 @@ impl Log {
             .partition_point(|segment| segment.base < untrusted);
 
         for segment in &mut self.segments[first_untrusted..] {
-            segment.txn_index_bytes = 0;
+            segment.on_txn_index_resized(0);
         }
         if first_untrusted > 0 {
             self.truncate_txn_index(first_untrusted - 1, untrusted)?;

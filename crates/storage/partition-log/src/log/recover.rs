@@ -337,15 +337,10 @@ impl Log {
 
     /// Starts a scan at the beginning of a segment.
     fn start_scan(&self, segment_index: usize) -> SegmentScanState {
-        let Segment {
-            base,
-            size,
-            txn_index_bytes,
-            ..
-        } = self.segments[segment_index];
+        let Segment { base, size, .. } = self.segments[segment_index];
 
         let mut segment = Segment::from_dir_listing(base, size);
-        segment.txn_index_bytes = txn_index_bytes;
+        segment.on_txn_index_resized(self.segments[segment_index].txn_index_bytes());
         SegmentScanState {
             segment,
             position: 0,

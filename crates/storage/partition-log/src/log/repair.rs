@@ -87,7 +87,7 @@ impl Log {
         self.truncation_count = old.truncation_count + 1;
         self.remote_end_offset = old.remote_end_offset;
         self.keeps_uploaded_segments = old.keeps_uploaded_segments;
-        self.file_clock_lag_ms = old.file_clock_lag_ms;
+        self.on_slow_clock(old.rare.file_clock_lag_ms());
         self.offline = old.offline;
         self.reconfigure(old.config);
 

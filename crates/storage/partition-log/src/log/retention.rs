@@ -81,7 +81,7 @@ impl Log {
     /// Records that this machine's clock is `lag_ms` behind, so that segments without timestamps are younger than their
     /// files appear.
     pub fn on_slow_clock(&mut self, lag_ms: u64) {
-        self.file_clock_lag_ms = self.file_clock_lag_ms.max(lag_ms);
+        self.rare.on_slow_clock(lag_ms);
     }
 
     /// Deletes the segments that exceed the retention limits, as the leader. See [`Log::apply_retention_as`].
@@ -249,7 +249,7 @@ impl Log {
         let newest = self.segments[segment_index].largest_timestamp(
             self.disk.as_ref(),
             &self.partition_dir,
-            self.file_clock_lag_ms,
+            self.rare.file_clock_lag_ms(),
         )?;
         Ok(now.millis_since(newest) > self.config.retention_ms)
     }

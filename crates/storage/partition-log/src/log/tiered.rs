@@ -89,9 +89,13 @@ impl Log {
 
     /// Advances the log start offset in tiered storage to `offset`, and clears it once it reaches the local segments.
     fn advance_tiered_start(&mut self, offset: Offset) {
-        if let Some(start) = self.tiered_start {
+        if let Some(start) = self.tiered_start() {
             let advanced = start.max(offset);
-            self.tiered_start = (advanced < self.log_start).then_some(advanced);
+            self.tiered_start = if advanced < self.log_start {
+                advanced
+            } else {
+                Offset::NONE
+            };
         }
     }
 
@@ -112,7 +116,7 @@ impl Log {
     /// Advances the log start offset, whether it is local or in tiered storage.
     pub(super) fn advance_start_offset(&mut self, offset: Offset) {
         self.advance_tiered_start(offset);
-        if self.tiered_start.is_none() {
+        if self.tiered_start().is_none() {
             self.log_start = self.log_start.max(offset);
         }
 
@@ -129,7 +133,11 @@ impl Log {
         self.log_start = self.log_start.max(first);
 
         let starts_in_tiered_storage = self.config.tiered && start < self.log_start;
-        self.tiered_start = starts_in_tiered_storage.then_some(start);
+        self.tiered_start = if starts_in_tiered_storage {
+            start
+        } else {
+            Offset::NONE
+        };
     }
 
     /// Returns the closed segments that end at or below `upper`, in order.
@@ -163,7 +171,7 @@ impl Log {
                 max_timestamp: segment.largest_timestamp(
                     self.disk.as_ref(),
                     &self.partition_dir,
-                    self.file_clock_lag_ms,
+                    self.rare.file_clock_lag_ms(),
                 )?,
             });
         }
@@ -269,7 +277,11 @@ impl Log {
         }
 
         self.finish_restart()?;
-        self.tiered_start = (log_start < offset).then_some(log_start);
+        self.tiered_start = if log_start < offset {
+            log_start
+        } else {
+            Offset::NONE
+        };
         Ok(())
     }
 }

@@ -250,9 +250,11 @@ impl Log {
         // If older records are in tiered storage, an emptied first segment still continues them, so the
         // log need not restart.
         let removes_all_segments =
-            offset < first_base || (offset == first_base && self.tiered_start.is_none());
+            offset < first_base || (offset == first_base && self.tiered_start().is_none());
         if removes_all_segments {
-            let new_start = self.tiered_start.map_or(offset, |start| start.min(offset));
+            let new_start = self
+                .tiered_start()
+                .map_or(offset, |start| start.min(offset));
             return self.truncate_fully(new_start);
         }
 
@@ -424,7 +426,7 @@ impl Log {
         self.log_end = offset;
         self.recovery_point = offset;
         self.synced_offset = offset;
-        self.tiered_start = None;
+        self.tiered_start = Offset::NONE;
         self.first_dirty_offset = Offset::ZERO;
         self.forget_uploads_past_log_end();
         self.producers = ProducerStates::default();

@@ -64,7 +64,7 @@ impl TxnIndexList {
     fn of(segments: &[Segment]) -> TxnIndexList {
         let entry = |segment: &Segment| ListedSegment {
             base: segment.base,
-            size: segment.txn_index_bytes,
+            size: segment.txn_index_bytes(),
         };
         let with_index = segments.iter().filter(|segment| segment.has_aborted());
 
@@ -96,7 +96,7 @@ impl Log {
             return Ok(None);
         };
 
-        self.flushed_txn_indexes = list;
+        self.rare.on_flushed(list);
         Ok(Some(path))
     }
 
@@ -107,7 +107,7 @@ impl Log {
 
     fn write_txn_index_list(&self) -> Result<Option<(TxnIndexList, PathBuf)>, DiskError> {
         let list = TxnIndexList::of(&self.segments);
-        if list == self.flushed_txn_indexes {
+        if self.rare.is_flushed(&list) {
             return Ok(None);
         }
 

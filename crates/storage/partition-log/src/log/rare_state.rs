@@ -1,0 +1,50 @@
+//! The state that most logs never have. It is allocated on first use, so that an idle partition pays only for a pointer.
+
+use super::txn_index_list::TxnIndexList;
+use types::Timestamp;
+
+#[derive(Debug, Default)]
+pub(super) struct RareState(Option<Box<Fields>>);
+
+#[derive(Debug, Default)]
+struct Fields {
+    file_clock_lag_ms: u64,
+    last_overdue_roll: Option<Timestamp>,
+    flushed_txn_indexes: TxnIndexList,
+}
+
+impl RareState {
+    /// Returns the most by which the clock that sets the files' modification times is known to have been behind.
+    pub(super) fn file_clock_lag_ms(&self) -> u64 {
+        self.0.as_ref().map_or(0, |fields| fields.file_clock_lag_ms)
+    }
+
+    pub(super) fn on_slow_clock(&mut self, lag_ms: u64) {
+        if lag_ms > self.file_clock_lag_ms() {
+            self.0.get_or_insert_default().file_clock_lag_ms = lag_ms;
+        }
+    }
+
+    /// Returns when the `compaction_lag` module last rolled a segment.
+    pub(super) fn last_overdue_roll(&self) -> Option<Timestamp> {
+        self.0.as_ref()?.last_overdue_roll
+    }
+
+    pub(super) fn on_overdue_roll(&mut self, now: Timestamp) {
+        self.0.get_or_insert_default().last_overdue_roll = Some(now);
+    }
+
+    /// Returns whether the last flush wrote `list`, or the log was opened with it.
+    pub(super) fn is_flushed(&self, list: &TxnIndexList) -> bool {
+        match &self.0 {
+            Some(fields) => fields.flushed_txn_indexes == *list,
+            None => *list == TxnIndexList::default(),
+        }
+    }
+
+    pub(super) fn on_flushed(&mut self, list: TxnIndexList) {
+        if !self.is_flushed(&list) {
+            self.0.get_or_insert_default().flushed_txn_indexes = list;
+        }
+    }
+}
