@@ -479,16 +479,19 @@ fn real_clients_continue_on_a_topic_that_keeps_changing() {
 
 #[test]
 fn simulator_detects_each_injected_bug_of_the_real_clients() {
-    for (control, symptom) in [
-        (InjectedBug::ProducerNotIdempotent, "is duplicated"),
+    for (control, first_seed, symptom) in [
+        (InjectedBug::ProducerNotIdempotent, 0, "is duplicated"),
+        // In seed 2, the stale metadata first breaks the rule for records without a key.
         (
             InjectedBug::PartitionCountKept,
+            3,
             "do not reach their partitions",
         ),
-        (InjectedBug::OfflinePartitionChosen, "without a key"),
-        (InjectedBug::DivergenceIgnored, "has not read record"),
+        (InjectedBug::OfflinePartitionChosen, 0, "without a key"),
+        (InjectedBug::DivergenceIgnored, 0, "has not read record"),
     ] {
-        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, REAL_CLIENTS_STEPS);
+        let seeds = first_seed..MAX_SEEDS_TO_DETECT_BUG;
+        let caught = find_detecting_seed(control, seeds, REAL_CLIENTS_STEPS);
         let violation = caught.and_then(|(_, outcome)| outcome.violation);
 
         assert!(
