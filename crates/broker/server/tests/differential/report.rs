@@ -69,29 +69,42 @@ pub(crate) fn render_requests_section(
         kafka_serves,
         we_serve,
     ));
-    out.push_str("\n### Response differences\n\nEach row shows the part of the response that differs, for the highest version listed.\n\n| request | versions | Kafka | Thalweg | reason |\n|---|---|---|---|---|\n");
-    let mut labels: BTreeMap<&str, (Vec<i16>, &str)> = BTreeMap::new();
-    for ((label, version), reason) in &differing {
-        labels
-            .entry(label)
-            .or_insert((Vec::new(), reason))
-            .0
-            .push(*version);
+    out.push_str(&render_differences(kafka, ours, &differing));
+    out
+}
+
+/// Renders the table with one row per request whose responses differ. Rows are grouped by their reason.
+fn render_differences(
+    kafka: &ResponseLines,
+    ours: &ResponseLines,
+    differing: &BTreeMap<&(String, i16), &str>,
+) -> String {
+    let mut versions_by_request: BTreeMap<(&str, &str), Vec<i16>> = BTreeMap::new();
+    for ((label, version), reason) in differing {
+        let versions = versions_by_request.entry((*reason, label.as_str()));
+        versions.or_default().push(*version);
     }
-    for (label, (versions, reason)) in labels {
-        let last = (
-            label.to_owned(),
-            versions.last().copied().unwrap_or_default(),
-        );
-        let line = |lines: &ResponseLines| {
-            lines
-                .get(&last)
-                .cloned()
-                .unwrap_or_else(|| "nothing".to_owned())
+
+    let mut out = "\n### Response differences\n\n\
+        Requests are grouped by reason. Each row shows the part of the response that differs, for the highest \
+        version listed.\n\n| reason | request | versions | Kafka | Thalweg |\n|---|---|---|---|---|\n"
+        .to_owned();
+    let mut previous_reason = "";
+    for ((reason, label), versions) in versions_by_request {
+        let highest_version = versions.last().copied().unwrap_or_default();
+        let key = (label.to_owned(), highest_version);
+        let [theirs, our_line] =
+            [kafka, ours].map(|lines| lines.get(&key).map_or("nothing", String::as_str));
+        let (theirs, our_part) = differing_parts(theirs, our_line);
+
+        let new_reason = if reason == previous_reason {
+            ""
+        } else {
+            reason
         };
-        let (theirs, our_part) = differing_parts(&line(kafka), &line(ours));
+        previous_reason = reason;
         out.push_str(&format!(
-            "| `{label}` | {} | `{theirs}` | `{our_part}` | {reason} |\n",
+            "| {new_reason} | `{label}` | {} | `{theirs}` | `{our_part}` |\n",
             format_ranges(&versions)
         ));
     }
@@ -244,11 +257,11 @@ fn differences_page_marks_each_version_as_equal_different_or_unsupported() {
     );
     assert!(page.contains("| AddPartitionsToTxn | - | - |"), "{page}");
     assert!(
-        page.contains("| `Produce.null` | 9 | `a` | `x` | Kafka fails with an uncaught exception"),
+        page.contains("a specific error | `Produce.null` | 9 | `a` | `x` |"),
         "{page}"
     );
     assert!(
-        page.contains("| `Fetch.plain` | 5 | `c` | `d` | not explained |"),
+        page.contains("| not explained | `Fetch.plain` | 5 | `c` | `d` |"),
         "{page}"
     );
     assert_eq!(format_ranges(&[0, 1, 2, 5]), "0-2, 5");
