@@ -19,8 +19,9 @@ import floor
 import partitions
 import quorum
 import scale
+import shape
 import stalled_disk
-from catalog import CASES, SYSTEMS
+from catalog import CASES, SHAPE_LOADS, SYSTEMS
 from clients import BatchShape
 from cluster import proc_field
 from report import GENERATED_FILES, PUBLISHED_DIR, write_pages
@@ -93,12 +94,15 @@ def check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) 
     options.systems = options.systems.split(",") if options.systems else available
     if unknown := set(options.systems) - set(available):
         parser.error(f"unavailable systems: {', '.join(unknown)}; choose from {', '.join(available)}")
-    if "floor" in options.systems and not floor.BINARY.exists():
-        parser.error("the system `floor` is not built; run `cargo build --release -p bench-floor`, or use --systems")
     runnable = [name for name, case in CASES.items() if set(case.systems) & set(options.systems)]
     if unknown := set(options.cases) - set(runnable):
         parser.error(f"unavailable cases: {', '.join(unknown)}; choose from {', '.join(runnable)}")
     options.cases = options.cases or runnable
+    uses_floor = "floor" in options.systems and any("floor" in CASES[case].systems for case in options.cases)
+    uses_shape = uses_floor or any(case in SHAPE_LOADS for case in options.cases)
+    for program in [floor.BINARY] * uses_floor + [shape.BINARY] * uses_shape:
+        if not program.exists():
+            parser.error(f"{program.name} is not built; run `cargo build --release -p {program.name}`")
     if not all("=" in setting for setting in options.set):
         parser.error("--set takes KEY=VALUE")
     options.settings = dict(setting.split("=", 1) for setting in options.set)

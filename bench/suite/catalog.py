@@ -5,6 +5,7 @@ from typing import NamedTuple
 BROKER_COUNTS = (3, 5, 10)
 LINK_MEGABITS = 80
 LONG_LINK_MB_PER_SECOND = 125
+SEARCH_P99_MS = 100
 STALL_PARTITIONS = 10_000
 STALL_PRODUCERS_PER_NODE = 4
 STALL_SECONDS = 40
@@ -33,12 +34,35 @@ class KeyedLoad(NamedTuple):
     codec: str = "none"
 
 
+class ShapeLoad(NamedTuple):
+    """The options of `bench-shape`."""
+
+    partitions: int = 200
+    # With a rate of 0, the producers send as fast as they can. A search starts at this rate.
+    records_per_second: int = 50_000
+    request_batches: int = 40
+    batch_records: int = 2
+    value_bytes: int = 100
+    producers: int = 4
+    arrivals: str = "even"
+    search_p99_ms: int | None = None
+
+
 KEYED_LOADS = {
     "keyed": KeyedLoad(200, 50_000),
     "keyed-1000": KeyedLoad(1_000, 50_000),
     "keyed-max": KeyedLoad(200, 0),
     "keyed-zstd": KeyedLoad(200, 0, codec="zstd"),
     "keyed-1kb": KeyedLoad(200, 0, value_bytes=1_000),
+}
+SHAPE_LOADS = {
+    "shape": ShapeLoad(),
+    "shape-single": ShapeLoad(records_per_second=500, request_batches=1, batch_records=1),
+    # More producers keep the limit of five requests per connection from bounding the rate.
+    "shape-limit": ShapeLoad(producers=8, search_p99_ms=SEARCH_P99_MS),
+    "shape-limit-1000": ShapeLoad(partitions=1_000, producers=8, search_p99_ms=SEARCH_P99_MS),
+    "shape-max": ShapeLoad(records_per_second=0, batch_records=25),
+    "shape-large": ShapeLoad(records_per_second=0, request_batches=1, batch_records=128, value_bytes=1_000),
 }
 
 # Systems with the same durability are neighbors.
@@ -71,6 +95,12 @@ LATENCY = {
     "end_to_end_p99": "End-to-end latency p99, ms",
 }
 RECORD_RATE = {"records_per_second": "Records per second", "records_per_cpu_second": "Records per broker CPU-second"}
+END_TO_END = {metric: label for metric, label in LATENCY.items() if metric.startswith("end_to_end")}
+BATCH_COST = RECORD_RATE | {
+    "cpu_us_per_batch": "Broker CPU per batch, µs",
+    "disk_bytes_per_record": "Bytes written to disk per record",
+}
+HIGHEST_RATE = {"records_per_second": "Records per second"} | END_TO_END
 IDLE = {
     "partitions": "Partitions",
     "idle_cores": "CPU with no traffic, cores",
@@ -82,6 +112,7 @@ IDLE = {
 LONG_LINK = {
     "mb_per_second": "Throughput, MB/s",
     "link_percent": "Link usage, %",
+    "cpu_seconds_per_gb": "Broker CPU, seconds per GB",
     "no_delay_mb_per_second": "Throughput through the relay without delay, MB/s",
 }
 CLIENT_HEALTH = {"client_errors": "Client errors", "longest_publish_ms": "Longest publish latency, ms"}
@@ -150,6 +181,46 @@ CASES = {
         DEFAULT_DURABILITY_SYSTEMS,
         "The producers send keyed 1 KB records to 200 partitions as fast as they can, without compression.",
         RECORD_RATE | USAGE,
+    ),
+    "shape": Case(
+        "Small batches of a fixed shape",
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
+        """Four idempotent producers send 50,000 keyed 100-byte records per second to 200 partitions, and one consumer
+        reads them with fetch sessions. Every request has 40 batches of two records, so each partition gets a batch
+        every 8 ms. Unlike a client library's, the batches do not shrink when a broker responds sooner.""",
+        BATCH_COST | END_TO_END | USAGE,
+    ),
+    "shape-single": Case(
+        "One record per request",
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
+        "The producers of the fixed shape send 500 requests per second at equal intervals, each with one record.",
+        BATCH_COST | END_TO_END | USAGE,
+    ),
+    "shape-limit": Case(
+        "Highest rate of small batches on 200 partitions",
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
+        f"""Eight producers send requests with 40 batches of two records. A search finds the highest rate, to within 5%,
+        at which the end-to-end p99 is at most {SEARCH_P99_MS} ms. Each rate is tried for an eighth of a round.""",
+        HIGHEST_RATE,
+    ),
+    "shape-limit-1000": Case(
+        "Highest rate of small batches on 1,000 partitions",
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
+        "The same search runs on five times as many partitions.",
+        HIGHEST_RATE,
+    ),
+    "shape-max": Case(
+        "Maximum rate of batches with 25 records",
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
+        """Four producers keep five requests in flight to each leader of 200 partitions, while one consumer reads. Every
+        request has 40 batches of 25 keyed 100-byte records.""",
+        BATCH_COST | USAGE,
+    ),
+    "shape-large": Case(
+        "Maximum rate of large batches",
+        DEFAULT_DURABILITY_SYSTEMS,
+        "The clients are those of the previous case, but every request has one batch of 128 records of 1 KB.",
+        {"mb_per_second": "Throughput, MB/s"} | BATCH_COST | USAGE,
     ),
     "encoded": Case(
         "Highest sustained record rate",

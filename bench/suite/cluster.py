@@ -80,6 +80,14 @@ def process_cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
+def disk_written_bytes(directory: Path) -> int | None:
+    """Returns the bytes that all processes have written to the disk of `directory`, if it names a block device."""
+    device = directory.stat().st_dev
+    # Some file systems, such as overlayfs and btrfs, name none.
+    device_stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(device_stat.read_text().split()[6]) * 512 if device_stat.exists() else None
+
+
 class Node:
     """One broker or controller. `binary` is the Thalweg executable, or None for Kafka."""
 

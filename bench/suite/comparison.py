@@ -16,11 +16,12 @@ from pathlib import Path
 import encoded
 import floor
 import keyed
+import shape
 import wire
-from catalog import KEYED_LOADS, SYSTEMS, KeyedLoad
+from catalog import KEYED_LOADS, SHAPE_LOADS, SYSTEMS, KeyedLoad, ShapeLoad
 from clients import LARGE_RECORD_BYTES, RECORD_BYTES, JavaLoad, SteadyLoad, fill_topic, percentiles, read_topic
-from cluster import BenchError, Cluster, create_topic, proc_field, wait_until
-from results import Round
+from cluster import BenchError, Cluster, create_topic, disk_written_bytes, proc_field, wait_until
+from results import Round, with_efficiency
 from session import Session, print_round
 
 ORDINARY_PARTITIONS = 200
@@ -77,19 +78,9 @@ def machine_counters(data_dir: Path) -> Round:
         "steal_cores": steal,
         "network_mb_per_second": int(Path("/proc/net/dev").read_text().split(" lo:")[1].split()[0]) / 1e6,
     }
-    device = data_dir.stat().st_dev
-    # Some file systems, such as overlayfs and btrfs, do not name a block device.
-    device_stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-    if device_stat.exists():
-        counters["disk_write_mb_per_second"] = int(device_stat.read_text().split()[6]) * 512 / 1e6
+    if (written := disk_written_bytes(data_dir)) is not None:
+        counters["disk_write_mb_per_second"] = written / 1e6
     return counters
-
-
-def with_efficiency(values: Round) -> Round:
-    """Adds the records per CPU-second, unless the brokers' CPU time is unknown."""
-    if "cores" not in values:
-        return values
-    return values | {"records_per_cpu_second": values["records_per_second"] / values["cores"]}
 
 
 class Comparison:
@@ -180,6 +171,11 @@ class Comparison:
         }
         return with_efficiency(self.round_on_new_topic(system, load.partitions, keyed.run, options))
 
+    def fixed_shape(self, system: str, seconds: float, load: ShapeLoad) -> Round:
+        options = shape.traffic_options(load, seconds, self.max_records(load.value_bytes))
+        run_client = partial(shape.run, data_dir=None if system == "external" else self.options.data_dir)
+        return with_efficiency(self.round_on_new_topic(system, load.partitions, run_client, options))
+
     def max_records(self, value_bytes: int) -> int:
         """Returns the number of records after which a round ends early, so that a fast cluster cannot fill its disk."""
         return int(VOLUME_FACTOR * self.options.gigabytes * 1e9 / value_bytes)
@@ -196,7 +192,8 @@ class Comparison:
         edges: list[Round] = []
         try:
             values = run_clients(options, lambda: edges.append(self.counters(target)))
-            return values | self.usage(target, *edges)
+            # A search has no single measurement.
+            return values | self.usage(target, *edges) if edges else values
         finally:
             target.delete_topic()
 
@@ -269,7 +266,8 @@ class Comparison:
                     # Write back the previous system's dirty pages before the next measurement.
                     os.sync()
                     with self.session.attempt(f"{case} {system}"):
-                        values = floor.measure(self.options, case) if system == "floor" else measure(system)
+                        is_floor = system == "floor"
+                        values = floor.measure(self.options, case, self.max_records) if is_floor else measure(system)
                         rounds[system].append(values)
                         print_round(case, system, rounds[system][-1])
         for system in systems:
@@ -288,7 +286,8 @@ def run(session: Session) -> None:
     uses_java = systems_of("openmessaging", "max-throughput")
     uses_ordinary = systems_of("ordinary-2000", "ordinary-200")
     uses_keyed = systems_of(*KEYED_LOADS)
-    systems = list(dict.fromkeys(uses_java + uses_ordinary + uses_keyed + systems_of("encoded", "replay")))
+    uses_shape = systems_of(*SHAPE_LOADS)
+    systems = list(dict.fromkeys(uses_java + uses_ordinary + uses_keyed + uses_shape + systems_of("encoded", "replay")))
     options = session.options
     with session.attempt("the comparison clusters"), ExitStack() as stack:
         comparison = Comparison(session, stack, systems)
@@ -297,6 +296,8 @@ def run(session: Session) -> None:
             loads.append(lambda system, seconds: comparison.ordinary(system, seconds, 2000))
         if uses_keyed:
             loads.append(partial(comparison.keyed, load=KEYED_LOADS["keyed"]))
+        if uses_shape:
+            loads.append(partial(comparison.fixed_shape, load=SHAPE_LOADS["shape"]))
         if uses_java or not loads:
             loads.append(lambda system, seconds: comparison.openmessaging(system, seconds, options.rate))
         if options.warm_up:
@@ -309,6 +310,8 @@ def run(session: Session) -> None:
         # These cases run last, because the memory that they make a node allocate would count in the others.
         for case, load in KEYED_LOADS.items():
             comparison.run_case(case, partial(comparison.keyed, seconds=options.seconds, load=load))
+        for case, shape_load in SHAPE_LOADS.items():
+            comparison.run_case(case, partial(comparison.fixed_shape, seconds=options.seconds, load=shape_load))
         comparison.run_case("encoded", comparison.encoded)
         comparison.run_case("max-throughput", lambda system: comparison.openmessaging(system, options.seconds, 0))
         comparison.run_case("replay", comparison.replay)

@@ -63,6 +63,8 @@ They **cannot** show:
   linger time. A round fails unless the numbers of records sent, acknowledged and consumed are equal.
 - **CPU** is the user and system time of all nodes together, from the kernel. It excludes the kernel's own threads, such
   as those for writeback. **Memory** is the nodes' total anonymous resident memory.
+- **Bytes written to disk** are those of all replicas, as the block device counts them, from before a round until the
+  page cache has been written back after it.
 - **The bare program** has the design of Thalweg's data path, but no Kafka protocol, validation, indexes or quorum. It
   shows what the network, the threads and the syncs alone cost on the machine.
 - **Warm-up.** Kafka's JVMs first run the same workloads, for 120 s unless the command sets `--warm-up`, and stay up for

@@ -1,16 +1,29 @@
 """The contents of results.json: for each case and system, every round and the conditions of its run."""
 
 import json
+import os
 import re
 import statistics
 from pathlib import Path
 from typing import TypedDict
 
 ROOT = Path(__file__).resolve().parents[2]
+RELEASE_DIR = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
 PERCENTILES = [50, 75, 90, 95, 99, 99.5, 99.9, 99.95, 99.99]
 
 # The values that one round measured, by metric.
 Round = dict[str, float]
+
+
+def with_efficiency(values: Round) -> Round:
+    """Adds the records per CPU-second and the CPU time per batch, as far as they are known."""
+    if "cores" not in values:
+        return values
+
+    efficiency = {"records_per_cpu_second": values["records_per_second"] / values["cores"]}
+    if values.get("batches_per_second"):
+        efficiency["cpu_us_per_batch"] = values["cores"] / values["batches_per_second"] * 1e6
+    return values | efficiency
 
 
 class Run(TypedDict):

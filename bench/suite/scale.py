@@ -165,7 +165,11 @@ def long_link(session: Session, system: str, batch: BatchShape) -> list[Round]:
                     for relay in relays:
                         relay.delay_seconds = delay_seconds
                     time.sleep(0.2)
-                    values[metric], _ = measure_throughput(cluster, written, round_seconds(session) / 2)
+                    values[metric], cpu_seconds_per_gb = measure_throughput(
+                        cluster, written, round_seconds(session) / 2
+                    )
+                    if delay_seconds:
+                        values["cpu_seconds_per_gb"] = cpu_seconds_per_gb
                 values["link_percent"] = 100 * values["mb_per_second"] / LONG_LINK_MB_PER_SECOND
             if any(len(one.isr) != 3 for one in wire.describe(cluster.address, ["load"]).values()):
                 raise BenchError("a follower left the ISR, so the throughput is not that of three replicas")

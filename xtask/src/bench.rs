@@ -67,18 +67,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     };
 
     let runs_suite = !matches!(args.first(), Some(&("startup" | "mirror" | "budgets")));
-    if measures && runs_suite && !has_option(&["--bootstrap-server"]) {
-        process::run(
-            root,
-            &[
-                "cargo",
-                "build",
-                "--release",
-                "--locked",
-                "-p",
-                "bench-floor",
-            ],
-        )?;
+    if measures && runs_suite {
+        let build = ["cargo", "build", "--release", "--locked"];
+        let programs = ["--package=bench-floor", "--package=bench-shape"];
+        process::run(root, &[&build[..], &programs].concat())?;
     }
 
     let command = match args.split_first() {

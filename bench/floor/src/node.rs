@@ -16,24 +16,20 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) const NODES: usize = 3;
 /// The requests that a producer's connection has in flight, as with an idempotent Kafka producer.
-pub(crate) const MAX_IN_FLIGHT: usize = 5;
+const MAX_IN_FLIGHT: usize = 5;
 /// The requests that a leader keeps for its consumer. A consumer that lags further ends the measurement.
 const MAX_RETAINED_REQUESTS: usize = 100_000;
 
 /// Runs `main` and the tasks that it spawns on the calling thread.
-pub(crate) fn run_event_loop(main: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+fn run_event_loop(main: impl Future<Output = io::Result<()>>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let tasks = tokio::task::LocalSet::new();
-    let result = tasks.block_on(&runtime, main);
 
-    // The process is about to exit. Closing the connections would make the nodes report an error first.
-    std::mem::forget((tasks, runtime));
-    result
+    tokio::task::LocalSet::new().block_on(&runtime, main)
 }
 
-pub(crate) fn spawn(task: impl Future<Output = io::Result<()>> + 'static) {
+fn spawn(task: impl Future<Output = io::Result<()>> + 'static) {
     tokio::task::spawn_local(async { crate::exit_on_error(task.await) });
 }
 
@@ -55,7 +51,15 @@ pub(crate) fn start(
         let listener = TcpListener::from_std(listener)?;
         loop {
             let (stream, _) = listener.accept().await?;
-            spawn(Rc::clone(&leader).serve(stream));
+            let serving = Rc::clone(&leader).serve(stream);
+
+            spawn(async {
+                match serving.await {
+                    // The client has finished.
+                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+                    result => result,
+                }
+            });
         }
     };
 
@@ -66,7 +70,7 @@ pub(crate) fn start(
 /// Replicates from one leader. Each fetch acknowledges that the previous response is durable.
 async fn follow(id: usize, leader: SocketAddr, storage: Storage) -> io::Result<()> {
     let id = u8::try_from(id).expect("there are three nodes");
-    let mut connection = wire::connect(leader, Role::Follower(id)).await?;
+    let mut connection = wire::connect_follower(leader, id).await?;
 
     let mut position = 0;
     loop {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! frame   u32 length, then batches
-//! batch   u32 partition, u32 length of the records, u32 CRC-32C of the records, records
+//! batch   u32 partition, then a Kafka record batch, of which a node reads only the length and the checksum
 //! ```
 //!
 //! A connection starts with one byte for its [`Role`]. A producer sends frames, and gets one byte for each. A follower
@@ -14,7 +14,11 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-const BATCH_HEADER_BYTES: usize = 12;
+// The positions of a batch's fields, counted from its partition.
+const LENGTH_AT: usize = 12;
+const CRC_AT: usize = 21;
+const FIELD_BYTES: usize = 4;
+
 const RECEIVE_BUFFER_BYTES: usize = 256 << 10;
 
 pub(crate) type Connection = BufReader<TcpStream>;
@@ -28,15 +32,9 @@ pub(crate) enum Role {
     Follower(u8),
 }
 
-pub(crate) async fn connect(address: SocketAddr, role: Role) -> io::Result<Connection> {
+pub(crate) async fn connect_follower(address: SocketAddr, id: u8) -> io::Result<Connection> {
     let mut connection = buffered(TcpStream::connect(address).await?)?;
-
-    let code = match role {
-        Role::Producer => u8::MAX,
-        Role::Consumer => u8::MAX - 1,
-        Role::Follower(id) => id,
-    };
-    connection.write_u8(code).await?;
+    connection.write_u8(id).await?;
 
     Ok(connection)
 }
@@ -80,17 +78,6 @@ pub(crate) fn put_frame<'a>(out: &mut Vec<u8>, parts: impl Iterator<Item = &'a [
     parts.for_each(|part| out.extend_from_slice(part));
 }
 
-pub(crate) fn encode_batch(partition: usize, records: &[u8]) -> Vec<u8> {
-    let mut batch = Vec::new();
-
-    put_length(&mut batch, partition);
-    put_length(&mut batch, records.len());
-    batch.extend(crc32c::crc32c(records).to_be_bytes());
-    batch.extend(records);
-
-    batch
-}
-
 fn put_length(out: &mut Vec<u8>, value: usize) {
     let value = u32::try_from(value).expect("frames are smaller than 4 GiB");
     out.extend(value.to_be_bytes());
@@ -105,13 +92,13 @@ impl Batch<'_> {
     }
 
     fn is_intact(&self) -> bool {
-        crc32c::crc32c(&self.0[BATCH_HEADER_BYTES..]) == header_field(self.0, 2)
+        crc32c::crc32c(&self.0[CRC_AT + FIELD_BYTES..]) == header_field(self.0, CRC_AT)
     }
 }
 
-fn header_field(batch: &[u8], index: usize) -> u32 {
-    let (fields, _) = batch.as_chunks();
-    u32::from_be_bytes(fields[index])
+fn header_field(batch: &[u8], position: usize) -> u32 {
+    let field = batch[position..].first_chunk();
+    u32::from_be_bytes(*field.expect("a batch has a header"))
 }
 
 pub(crate) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
@@ -120,7 +107,7 @@ pub(crate) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
             return None;
         }
 
-        let size = BATCH_HEADER_BYTES + header_field(bytes, 1) as usize;
+        let size = LENGTH_AT + FIELD_BYTES + header_field(bytes, LENGTH_AT) as usize;
         bytes.split_off(..size).map(Batch)
     })
 }
