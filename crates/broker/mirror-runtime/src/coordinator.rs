@@ -16,6 +16,7 @@ mod schemas;
 mod settings;
 mod state_topic;
 mod topics;
+mod users;
 
 use crate::cluster::{Cluster, MirrorError, check_code};
 use crate::manager::{MirrorManager, parse_settings};
@@ -42,7 +43,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
-use types::{Offset, Uuid};
+use types::{Offset, TopicPartition, Uuid};
 
 /// How long a failover waits for one last sample of a source that may still be running.
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -485,9 +486,17 @@ impl MirrorTask {
             };
 
             let link = image.mirror_link(directive.topic_id);
-            if link.is_some_and(|link| link.has_unknown_configs) {
+            if link.as_ref().is_some_and(|link| link.has_unknown_configs) {
                 // Only the operator's configs delete records of this topic.
                 directive.log_start_offset = Offset::NONE.0;
+            }
+            if directive.caught_up_time < 0
+                && link.is_some_and(|link| !link.is_failback)
+                && let Some(topic) = image.topics().by_id(directive.topic_id)
+            {
+                // A new leader must know for how long the first copy may have run, because tombstones expire.
+                let name = TopicPartition::new(&**topic.name(), directive.partition_index);
+                directive.caught_up_time = self.core.attach_time(&name).unwrap_or(-1);
             }
 
             for node in partition
@@ -559,6 +568,9 @@ impl MirrorTask {
             MirrorState::Promoting => {
                 let mut blockers = self.promotion_problems();
                 blockers.extend(self.core.promotion_blockers(&self.mirror));
+                if blockers.is_empty() {
+                    blockers = self.failback_group_blockers().await;
+                }
                 self.verify_promotion(blockers)
             }
             MirrorState::FailingOver => {

@@ -224,6 +224,12 @@ impl MirrorCoordinator {
             .or_else(|| self.stored.departed.get(name))
     }
 
+    /// Returns when a partition joined the mirror.
+    #[must_use]
+    pub fn attach_time(&self, name: &TopicPartition) -> Option<i64> {
+        Some(self.partition(name)?.attach_time)
+    }
+
     /// Returns whether the leaders have last reported a marker that did not bump its producer's epoch (KIP-890).
     #[must_use]
     pub fn has_old_producers(&self) -> bool {
@@ -455,7 +461,9 @@ impl MirrorCoordinator {
         if !mirror_has_transactions && !keeps_processed_input {
             partition.source_start
         } else if self.stored.recovery_point.is_some() {
-            partition.recovery.as_ref()?.source_start
+            let start = partition.recovery.as_ref()?.source_start?;
+            let earlier = keeps_processed_input.then(|| self.earlier_repartition_offset(name));
+            Some(start.min(earlier.flatten().unwrap_or(start)))
         } else {
             self.oldest_pending_start(name).or(partition.source_start)
         }

@@ -1,7 +1,7 @@
 //! The progress of a mirror that must survive the loss of both its coordinator and its source.
 
 use crate::earlier_offsets::EarlierOffsets;
-use crate::offset_origins::OffsetOrigins;
+use crate::offset_origins::{GroupPartition, OffsetOrigins};
 use crate::offsets::{GroupOffset, Groups};
 use crate::origins::CopiedState;
 use crate::partition_keys;
@@ -62,6 +62,9 @@ pub struct StoredMirror {
     /// The offsets to which partitions were truncated, until no local group is past them.
     #[serde(with = "partition_keys::map")]
     pub truncations: BTreeMap<TopicPartition, i64>,
+    /// The offsets past a truncation that could not be lowered yet, because their groups had members.
+    #[serde(default, with = "partition_keys::map")]
+    pub(crate) deferred_rewinds: BTreeMap<GroupPartition, DeferredRewind>,
     /// Warnings from the latest cutover.
     pub cutover_notes: BTreeSet<String>,
     /// The warning that the source has deleted input that a group would read from the recovery point.
@@ -157,6 +160,13 @@ impl StoredPartition {
     pub(crate) fn can_roll_back(&self, name: &TopicPartition) -> bool {
         self.has_transactions && !is_exempt_from_rollback(&name.topic)
     }
+}
+
+/// A group's offset that refers to a removed record, and the offset of the truncation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DeferredRewind {
+    pub(crate) from: i64,
+    pub(crate) to: i64,
 }
 
 /// Where a cutover ends a partition. Unlike the recovery point, it does not move while other topics are mirrored.

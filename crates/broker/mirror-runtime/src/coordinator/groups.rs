@@ -318,9 +318,44 @@ impl MirrorTask {
         targets
     }
 
+    /// Returns the groups about which the operator must decide before a failback is promoted, because the source has
+    /// none of their offsets. The failback may have removed such a group's output, but nothing tells which records a
+    /// group has written, and a rewind to the log start would repeat all of its work.
+    pub(super) async fn failback_group_blockers(&self) -> Vec<String> {
+        let config = &self.config;
+        if !config.is_failback || config.discards_cutover {
+            return Vec::new();
+        }
+
+        let is_undecided = |id: &str| {
+            let is_accepted = config.accepted_differences.matches(&format!("groups:{id}"));
+            config.groups.matches(id) && !is_accepted
+        };
+        let mut groups = match self.read_local_groups(is_undecided).await {
+            Ok(groups) => groups,
+            Err(error) => return vec![format!("cannot read the groups of this cluster: {error}")],
+        };
+        groups.retain(|group| {
+            self.core.has_progress_unknown_to_source(
+                &self.mirror,
+                &group.id,
+                group.is_share_group,
+                &group.offsets,
+            )
+        });
+
+        let describe = |LocalGroup { id, .. }| {
+            format!(
+                "group {id} has offsets only on this cluster, and would skip input if the failback has removed its \
+                 output. Delete the group, reset it to the earliest offsets, or check its offsets and add groups:{id} \
+                 to the mirror's differences.accepted"
+            )
+        };
+        groups.into_iter().map(describe).collect()
+    }
+
     /// Warns about the groups that keep offsets which the source does not have: copies of a group that it has deleted,
-    /// and those from before a failback. The failback may have removed such a group's output, but nothing tells which
-    /// records a group has written, and a rewind to the log start would repeat all of its work.
+    /// and those from before a failback.
     async fn report_groups_unknown_to_source(&mut self) {
         let unknown_groups = self.find_groups_unknown_to_source().await;
         let notes = &mut self.core.stored.cutover_notes;
@@ -370,7 +405,7 @@ impl MirrorTask {
     async fn find_groups_unknown_to_source(&self) -> Result<Vec<String>, client::Error> {
         let mut unknown = Vec::new();
 
-        for group in self.read_local_groups().await? {
+        for group in self.read_local_groups(|_| true).await? {
             let origin = self.core.origin_of_offset_unknown_to_source(
                 &group.id,
                 group.is_share_group,
@@ -394,27 +429,42 @@ impl MirrorTask {
     /// Lowers the offsets of all local groups that are past a truncation, so that they do not skip the new records.
     /// Running consumers detect the truncation themselves (KIP-320).
     async fn rewind_truncated_groups(&mut self) -> Result<(), MirrorError> {
-        if self.core.stored.truncations.is_empty() {
+        let has_truncations = !self.core.stored.truncations.is_empty();
+        let mut awaiting = self.core.groups_awaiting_rewind();
+        if !has_truncations && awaiting.is_empty() {
             return Ok(());
         }
-        self.groups.applied.clear();
+
+        let is_affected = |id: &str| has_truncations || awaiting.contains(id);
+        let groups = self.read_local_groups(is_affected).await?;
 
         let mut plans = Vec::new();
-        for group in self.read_local_groups().await? {
+        for group in groups {
+            awaiting.remove(&group.id);
+            self.groups.applied.remove(&group.id);
             let plan = self
                 .core
                 .plan_group_rewind(&group.id, group.is_share_group, &group.offsets);
             plans.push((group.id, plan));
         }
+        for deleted in awaiting {
+            self.core.forget_rewind(&deleted);
+        }
         // The plans have recorded which start offsets the mirror sets, which must be stored before it sets them.
         self.store().await?;
 
         for (id, plan) in plans {
-            if let Err(error) = commit_offsets(&self.local, &id, plan).await {
-                self.report_commit_error(&id, &error);
-                if is_temporary(&error) {
-                    return Err(error.into());
-                }
+            let Err(error) = commit_offsets(&self.local, &id, plan).await else {
+                self.core.forget_rewind(&id);
+                continue;
+            };
+
+            self.report_commit_error(&id, &error);
+            if is_temporary(&error) {
+                return Err(error.into());
+            }
+            if !is_active_group_error(&error) {
+                self.core.forget_rewind(&id);
             }
         }
 
@@ -422,9 +472,13 @@ impl MirrorTask {
         Ok(())
     }
 
-    async fn read_local_groups(&self) -> Result<Vec<LocalGroup>, client::Error> {
+    async fn read_local_groups(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<LocalGroup>, client::Error> {
         let admin = Admin::new(self.local.client.clone());
-        let listed = admin.list_groups(&[], &[]).await?;
+        let mut listed = admin.list_groups(&[], &[]).await?;
+        listed.retain(|group| is_wanted(&group.id));
 
         let reads = stream::iter(listed).map(async |group| {
             let is_share_group = group.group_type.eq_ignore_ascii_case("share");

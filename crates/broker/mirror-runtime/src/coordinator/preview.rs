@@ -5,6 +5,7 @@
 
 use super::acls::{SourceAcls, incoming_topics, is_cluster_state};
 use super::topics::has_only_empty_partitions;
+use super::users::describe_local_users;
 use crate::cluster::{CONSUMER_REPLICA_ID, Cluster, MirrorError, OffsetKind, check_code};
 use crate::manager::MirrorManager;
 use crate::schema_log::SchemaLog;
@@ -60,9 +61,10 @@ pub(crate) async fn preview(
     let partitions = comparison.describe_takeovers(&plan, &image).await;
 
     let revocations = describe_revocations(config, &plan, &image, source).await;
+    let users = describe_local_users(config, &image, source).await;
 
     let problems = plan.problems.into_iter().map(|problem| problem.message);
-    let problems = problems.chain(revocations).map(Into::into);
+    let problems = problems.chain(users).chain(revocations).map(Into::into);
     Ok(MirrorPreview {
         topic_count: i32::try_from(plan.changes.len()).unwrap_or(i32::MAX),
         problems: problems.collect(),

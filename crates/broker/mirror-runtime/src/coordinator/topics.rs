@@ -137,7 +137,8 @@ impl MirrorTask {
         are_acls_due: bool,
         sample: &mut SourceSample,
     ) {
-        if self.is_attachment_complete(&changes, schemas) {
+        let is_held = self.hold_failback_for_users(source, &mut changes).await;
+        if !is_held && self.is_attachment_complete(&changes, schemas) {
             self.core.stored.has_attached_topics = true;
         }
 

@@ -115,7 +115,8 @@ pub(super) struct LeaderState {
     last_timestamp: i64,
     /// When this leader last appended records, by its own clock, or -1.
     last_append_time: i64,
-    /// The coordinator's last report of when the partition was caught up; -1 for never.
+    /// The coordinator's last report of when the partition was caught up. Until it has been, that is when it joined the
+    /// mirror, or -1 in a failback.
     caught_up_time: Option<i64>,
     /// The last time at which records were appended to an empty log.
     copy_start_time: i64,
@@ -127,7 +128,7 @@ pub(super) struct LeaderState {
 }
 
 impl LeaderState {
-    /// Returns when the partition last had all of the source's records, or -1 if it never had.
+    /// Returns when the partition last had all of the source's records. See the field for one that never had.
     pub(super) fn caught_up_time(&self) -> Result<i64, Problem> {
         Ok(self
             .caught_up_time
@@ -536,15 +537,20 @@ impl MirrorLeader {
             caught_up_time = self.last_batch_timestamp()?;
         }
 
-        let is_first_copy = caught_up_time < state.copy_start_time;
-        let behind_ms = now.0.saturating_sub(caught_up_time);
-        if is_first_copy || behind_ms <= config.delete_retention_ms {
+        if caught_up_time < 0 && state.copy_start_time == 0 {
+            return Err("waiting for a mirror coordinator that knows when the copy started".into());
+        }
+
+        // A tombstone that was removed before the copy started has taken the earlier records of its key with it.
+        let behind_since = caught_up_time.max(state.copy_start_time);
+        if now.0.saturating_sub(behind_since) <= config.delete_retention_ms {
             return Ok(());
         }
 
         Err(Problem::Failure(format!(
-            "the mirror fell behind by more than delete.retention.ms ({} ms), and the source has compacted the missing \
-             records, so deleted keys could remain here. {COPY_AGAIN_ADVICE}",
+            "the mirror has been behind for longer than delete.retention.ms ({} ms), and the source has compacted the \
+             missing records, so deleted keys could remain here. {COPY_AGAIN_ADVICE}. Raise that config at the source \
+             if a full copy takes longer",
             config.delete_retention_ms
         )))
     }

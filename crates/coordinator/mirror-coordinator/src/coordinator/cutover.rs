@@ -381,6 +381,9 @@ impl MirrorCoordinator {
         if lacks_offsets || self.selects_transactions(mirror) {
             blockers.extend(self.failover_refusal(mirror.cutover));
         }
+        if mirror.cutover == CutoverKind::RecentRecoveryPoint {
+            blockers.extend(self.offsets_refusal(|topic| is_selected(mirror, topic)));
+        }
         if !blockers.is_empty() {
             return blockers;
         }

@@ -4,7 +4,7 @@
 //! therefore safe only if every partition keeps the records that it had when they were read.
 
 use super::MirrorCoordinator;
-use super::recovery_points::STALE_AFTER_MS;
+use super::recovery_points::{EXPIRATION_MS, STALE_AFTER_MS};
 use crate::earlier_offsets::MissingEnds;
 use crate::offsets::{GroupOffset, Groups};
 use crate::stored::StoredPartition;
@@ -37,11 +37,14 @@ impl FailoverOffsets<'_> {
         offsets
     }
 
+    /// Returns whether a group gets the offsets that match the transactions of the recovery point.
+    fn is_transactional(&self, group: &str) -> bool {
+        self.transactional.is_some() && !self.plain_groups.contains(group)
+    }
+
     fn offset(&self, group: &str, name: &TopicPartition) -> Option<&GroupOffset> {
-        if let Some(at_point) = self.transactional
-            && !self.plain_groups.contains(group)
-        {
-            return offset_in(at_point, group, name);
+        if self.is_transactional(group) {
+            return offset_in(self.transactional?, group, name);
         }
 
         let settled = offset_in(self.settled?, group, name)?;
@@ -139,6 +142,76 @@ impl MirrorCoordinator {
         ))
     }
 
+    /// Returns why the default failover of the included topics needs a decision about group offsets, if it does.
+    pub(super) fn offsets_refusal(&self, is_included: impl Fn(&str) -> bool) -> Option<String> {
+        self.stored.recovery_point.as_ref()?;
+        let offsets = self.failover_offsets();
+
+        for (id, group) in &self.stored.groups {
+            for (name, latest) in &group.offsets {
+                if !is_included(&name.topic) {
+                    continue;
+                }
+
+                if offsets.settled.is_none() && !offsets.is_transactional(id) {
+                    let (lagging, _) = self.ends_missing_at_point().pop_first()?;
+                    return Some(format!(
+                        "{lagging} lacks records from before the recovery point, and no earlier offsets of group {id} \
+                         are known. Choose --transactions recovery-point, with which it reads all its input again, or \
+                         keep-all, with which it skips the input whose output is missing"
+                    ));
+                }
+
+                if is_repartition_topic_of(id, name)
+                    && self.lacks_input(name, offsets.offset(id, name), latest)
+                {
+                    return Some(format!(
+                        "group {id} would skip input, because it has deleted records of {name} whose results may not \
+                         have been mirrored. Choose --transactions recovery-point or keep-all, and reset that \
+                         application if you need exact results"
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns whether a partition lacks records that a group must read again to get from `offset` to `latest`.
+    fn lacks_input(
+        &self,
+        name: &TopicPartition,
+        offset: Option<&GroupOffset>,
+        latest: &GroupOffset,
+    ) -> bool {
+        let (Some(partition), Some(leader)) =
+            (self.stored.partitions.get(name), self.leaders.get(name))
+        else {
+            return false;
+        };
+
+        let first_needed = match (offset, &partition.recovery) {
+            (Some(offset), _) => offset.offset,
+            (None, Some(point)) => point.source_start.unwrap_or(0),
+            (None, None) => 0,
+        };
+        first_needed < leader.log_start_offset.min(latest.offset)
+    }
+
+    /// Returns the offset to which an application would return in its repartition topic, if a partition has not reached
+    /// the recovery point. Like that point, these offsets hold records back for at most an hour.
+    pub(super) fn earlier_repartition_offset(&self, name: &TopicPartition) -> Option<i64> {
+        let point = self.stored.recovery_point.as_ref()?;
+        let earlier = point.earlier_offsets.reached()?;
+        if point.time - earlier.time >= EXPIRATION_MS {
+            return None;
+        }
+
+        let ids = earlier.groups.keys();
+        ids.filter(|id| is_repartition_topic_of(id, name))
+            .filter_map(|id| Some(offset_in(&earlier.groups, id, name)?.offset))
+            .min()
+    }
+
     /// Returns a warning if a failover would make groups repeat more than a few seconds of their work.
     pub(super) fn old_offsets_note(&self) -> Option<String> {
         let (time, groups) = self.settled_offsets()?;
@@ -157,4 +230,8 @@ impl MirrorCoordinator {
 
 fn offset_in<'a>(groups: &'a Groups, id: &str, name: &TopicPartition) -> Option<&'a GroupOffset> {
     groups.get(id)?.offsets.get(name)
+}
+
+fn is_repartition_topic_of(group: &str, name: &TopicPartition) -> bool {
+    name.topic.starts_with(group) && config::is_repartition_topic(&name.topic)
 }

@@ -1,9 +1,11 @@
 //! Decides which offsets the groups get on this cluster.
 
 use super::MirrorCoordinator;
+use super::source_activity::is_selected;
 use crate::acls::{TopicRole, TopicRoles};
 use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffset, LocalOffsets, OffsetOrigin};
 use crate::offsets::{GroupOffset, GroupOffsets, Groups};
+use crate::stored::DeferredRewind;
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, OffsetCommitMode};
@@ -186,8 +188,24 @@ impl MirrorCoordinator {
         }
     }
 
+    /// Returns the groups whose offsets were past a truncation when they were last read.
+    #[must_use]
+    pub fn groups_awaiting_rewind(&self) -> BTreeSet<String> {
+        let keys = self.stored.deferred_rewinds.keys();
+        keys.map(|(group, _)| group.clone()).collect()
+    }
+
+    /// Forgets the planned rewind of a group that has been rewound or deleted.
+    pub fn forget_rewind(&mut self, group: &str) {
+        let rewinds = &mut self.stored.deferred_rewinds;
+        rewinds.retain(|(id, _), _| id != group);
+    }
+
     /// Returns the changes that lower a group's offsets to the truncations, each with its origin unchanged. The stored
     /// state must be written before they are applied.
+    ///
+    /// Later calls repeat a change until [`Self::forget_rewind`], or until the group commits another offset. A group
+    /// rejects the change while it has members, even dead ones whose sessions have yet to expire.
     pub fn plan_group_rewind(
         &mut self,
         group: &str,
@@ -199,15 +217,25 @@ impl MirrorCoordinator {
             ..GroupCommit::default()
         };
 
+        let rewinds = &mut self.stored.deferred_rewinds;
+        rewinds.retain(|(id, name), rewind| {
+            let offset = current.get(name).map(|local| local.committed.offset);
+            id != group || offset == Some(rewind.from)
+        });
+
         for (name, local) in current {
-            let Some(&end) = self.stored.truncations.get(name) else {
+            let key = (group.to_owned(), name.clone());
+            let from = local.committed.offset;
+            let truncation = self.stored.truncations.get(name).copied();
+            let deferred = rewinds.get(&key).map(|rewind| rewind.to);
+            let Some(end) = truncation.into_iter().chain(deferred).min() else {
                 continue;
             };
-            if local.committed.offset <= end {
+            if from <= end {
                 continue;
             }
+            rewinds.insert(key.clone(), DeferredRewind { from, to: end });
 
-            let key = (group.to_owned(), name.clone());
             let origins = &self.stored.offset_origins;
             let mode = match origins.origin(&key, local, is_share_group) {
                 OffsetOrigin::Source => OffsetCommitMode::Follow,
@@ -247,6 +275,33 @@ impl MirrorCoordinator {
             }
         }
         origin
+    }
+
+    /// Returns whether a group has committed past the start of a selected partition on this cluster, and has no offset
+    /// there at the source. A failback may have removed the output of that work.
+    #[must_use]
+    pub fn has_progress_unknown_to_source(
+        &self,
+        mirror: &Mirror,
+        group: &str,
+        is_share_group: bool,
+        current: &LocalOffsets,
+    ) -> bool {
+        let at_source = self.stored.groups.get(group);
+        let is_known = |name| at_source.is_some_and(|group| group.offsets.contains_key(name));
+
+        current.iter().any(|(name, local)| {
+            let is_mirrored = self.stored.partitions.contains_key(name);
+            if !is_mirrored || !is_selected(mirror, &name.topic) || is_known(name) {
+                return false;
+            }
+
+            let key = (group.to_owned(), name.clone());
+            let origins = &self.stored.offset_origins;
+            let leader = self.leaders.get(name);
+            origins.origin(&key, local, is_share_group) == OffsetOrigin::ThisCluster
+                && leader.is_none_or(|leader| local.committed.offset > leader.log_start_offset)
+        })
     }
 
     /// Returns the copies in partitions that a group has not read since the source deleted its offsets. They would

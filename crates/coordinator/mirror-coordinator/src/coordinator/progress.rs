@@ -44,7 +44,9 @@ impl MirrorCoordinator {
 
         let can_cut_over = mirror.state != MirrorState::Stopping && !mirror.state.is_finished();
         if can_cut_over {
-            let refusal = self.failover_refusal(CutoverKind::RecentRecoveryPoint);
+            let refusal = self
+                .failover_refusal(CutoverKind::RecentRecoveryPoint)
+                .or_else(|| self.offsets_refusal(|_| true));
             progress.failover_refusal = refusal.unwrap_or_default().into();
             progress.topic_links = self.topic_links();
         }

@@ -11,7 +11,7 @@ use types::{CollectMap, TopicPartition};
 
 const MAX_PENDING_SAMPLES: usize = 16;
 /// How long a recovery point or a sample may hold back compaction and tiering while the mirror is running.
-const EXPIRATION_MS: i64 = 3_600_000;
+pub(super) const EXPIRATION_MS: i64 = 3_600_000;
 /// The longest `sync.interval.ms`. A larger step of the wall clock does not age the recovery point any further.
 const MAX_SAMPLE_INTERVAL_MS: i64 = 300_000;
 /// A recovery point with exact group offsets is preferred to a later one without, for as long as it will be replaced

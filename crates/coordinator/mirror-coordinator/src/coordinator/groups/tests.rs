@@ -161,6 +161,31 @@ fn rewind_keeps_the_origin() {
     }
 }
 
+/// Regression test: a group whose dead member still had a session kept an offset that pointed into other records.
+#[test]
+fn rewind_is_repeated_until_it_succeeds_or_the_group_commits() {
+    let mut coordinator = MirrorCoordinator::default();
+    coordinator.stored.truncations.insert(partition("t", 0), 5);
+    for group in ["dead", "alive", "rewound"] {
+        coordinator.plan_group_rewind(group, false, &current(9, ThisCluster));
+    }
+    coordinator.forget_rewind("rewound");
+    coordinator.stored.truncations.clear();
+
+    let stored = serde_json::to_string(&coordinator.stored).unwrap();
+    let mut successor = MirrorCoordinator::new(serde_json::from_str(&stored).unwrap());
+    for (group, offset, expected) in [
+        ("dead", 9, Some((5, Own))),
+        ("alive", 7, None),
+        ("alive", 9, None),
+        ("rewound", 9, None),
+    ] {
+        let commit = successor.plan_group_rewind(group, false, &current(offset, ThisCluster));
+        assert_eq!(change(commit), expected, "{group}");
+    }
+    assert_eq!(Vec::from_iter(successor.groups_awaiting_rewind()), ["dead"]);
+}
+
 #[test]
 fn recreated_group_loses_the_copies_in_partitions_that_it_has_not_read_yet() {
     let mut coordinator = MirrorCoordinator::default();

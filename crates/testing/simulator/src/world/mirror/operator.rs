@@ -42,10 +42,10 @@ pub(super) async fn supervise(
         ("sync.interval.ms", (50 + rng.below(500)).to_string()),
         ("request.timeout.ms", "2000".to_owned()),
         // A failover or a new leader can undo a deletion of records on one cluster only. The checks know which
-        // records the workload has deleted.
+        // records the workload has deleted. They also compare the groups, about which a failback would ask.
         (
             "differences.accepted",
-            format!("log-starts:{}", super::workload::ORDERS),
+            format!("log-starts:{},groups:.*", super::workload::ORDERS),
         ),
     ];
     let create = MirrorChange::Create(

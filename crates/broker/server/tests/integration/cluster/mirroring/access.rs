@@ -5,7 +5,7 @@ use super::{AUTHORIZER, Site, create, mirrored_pair};
 use crate::cluster::nodes::wait_until;
 use crate::cluster::set_config;
 use client::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use client::{ConfigResource, Consumer, ConsumerOptions, MirrorChange, Start};
+use client::{ConfigResource, Consumer, ConsumerOptions, MirrorChange, ScramHash, Start};
 use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
 use types::ErrorCode;
@@ -260,6 +260,60 @@ async fn failback_applies_the_revocations_of_the_standby_before_it_copies_record
     primary.admin.create_acls(&own).await.unwrap();
     standby.revoke("app").await;
     primary.wait_for_acls(&own).await;
+}
+
+/// Regression test: a user that was deleted only on the standby could read its records on the old primary.
+#[tokio::test]
+async fn failback_waits_while_the_old_primary_has_a_user_that_the_standby_lacks() {
+    let (primary, standby) = mirrored_pair("mirror-failback-users", 1).await;
+    let hash = ScramHash::Sha256;
+    for (site, users) in [
+        (&primary, &["early", "late", "local"][..]),
+        (&standby, &["late"][..]),
+    ] {
+        for user in users {
+            let created = site.admin.set_scram_password(user, hash, "secret").await;
+            created.unwrap();
+        }
+        wait_until("the broker knows the users", async || {
+            site.admin.scram_users().await.unwrap().len() == users.len()
+        })
+        .await;
+    }
+    standby.cut_over(CutoverKind::RecentRecoveryPoint).await;
+    standby.produce("t", 10..11).await;
+
+    let failback = [
+        ("failback", "true"),
+        ("differences.accepted", "users:local"),
+    ];
+    let settings = standby.settings_of_its_mirror(&failback);
+    let preview = primary.admin.preview_mirror("m", &settings).await.unwrap();
+    assert!(
+        matches!(&preview.problems[..], [only] if only.contains("user early exists only")),
+        "{preview:?}"
+    );
+
+    primary.mirror_from(&standby, &failback).await;
+    let progress = primary.wait_for(|one| one.has_synced_topics).await;
+    assert!(progress.topics.is_empty(), "{progress:?}");
+
+    let deleted = primary.admin.delete_scram_credential("early", hash).await;
+    deleted.unwrap();
+    primary.wait_for_offset("t", 11).await;
+
+    // The promotion compares the users again.
+    let deleted = standby.admin.delete_scram_credential("late", hash).await;
+    deleted.unwrap();
+    wait_until("the user is deleted", async || {
+        standby.admin.scram_users().await.unwrap().is_empty()
+    })
+    .await;
+    let promotion = MirrorChange::Cutover(CutoverKind::Promotion);
+    primary.change(promotion).await;
+    primary
+        .wait_for(|one| one.waiting_for.concat().contains("user late exists only"))
+        .await;
 }
 
 impl Site {

@@ -353,7 +353,15 @@ async fn failback_copies_only_the_difference() {
         .await;
     assert_eq!(set_aside_offsets(&first.cluster, 1), Vec::from_iter(10..30));
 
-    let report = first.cut_over(CutoverKind::Promotion).await;
+    // The failback may have removed the output of a group that the standby does not know.
+    let promotion = MirrorChange::Cutover(CutoverKind::Promotion);
+    first.change(promotion).await;
+    first
+        .wait_for(|one| matches!(&one.waiting_for[..], [only] if only.starts_with("group only-here has offsets only")))
+        .await;
+    first.set("differences.accepted", "groups:only-here").await;
+
+    let report = first.wait_for(|one| one.state == "promoted").await;
     assert_eq!(first.committed("g").await.unwrap().offset, 12);
 
     assert_eq!(first.committed("only-here").await.unwrap().offset, 10);

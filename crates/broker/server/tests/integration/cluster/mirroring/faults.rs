@@ -5,6 +5,7 @@ use super::{FIRST_SEGMENT, Site, mirrored_pair};
 use crate::cluster::nodes::wait_until;
 use crate::cluster::{consume_values, create};
 use client::{MirrorChange, NewTopic, ProducerRecord};
+use protocol::messages::describe_mirrors_response::MirroredPartition;
 use protocol::mirror::CutoverKind;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -262,4 +263,61 @@ async fn compaction_gaps_are_copied_unless_tombstones_may_be_missing() {
             one.state == "failed" && one.reason.contains("delete.retention.ms")
         })
         .await;
+}
+
+/// Regression test: a first copy was never checked, so it could keep a key whose tombstone had expired meanwhile.
+#[tokio::test]
+async fn first_copy_must_finish_before_tombstones_expire() {
+    const THROTTLE: &str = "mirror.replication.throttled.rate";
+    let name = "mirror-slow-first-copy";
+    let source = Site::source(name, 1, &[("log.cleaner.backoff.ms", "20")]).await;
+    let mut destination = Site::destination(name, 1, &[]).await;
+    create(&source.client, "t", &EAGER_COMPACTION)
+        .await
+        .unwrap();
+
+    // With the throttle, this record delays the next ones for minutes.
+    let large = vec![b'0'; 900_000];
+    let record = ProducerRecord {
+        key: Some(b"key"),
+        value: Some(&large),
+        timestamp_ms: Some(1),
+        ..ProducerRecord::default()
+    };
+    let producer = source.producer().await;
+    producer.send("t", &record).await.unwrap();
+    producer.flush().await.unwrap();
+    let other_key = ProducerRecord {
+        key: Some(b"other"),
+        value: Some(b"100"),
+        ..record
+    };
+    producer.send("t", &other_key).await.unwrap();
+    producer.flush().await.unwrap();
+
+    destination
+        .mirror_from(&source, &[(THROTTLE, "2000")])
+        .await;
+    destination
+        .wait_for_partition("t", |one| one.mirrored_end_offset == 1)
+        .await;
+    destination.pause().await;
+    overwrite_key(&source, 0..10).await;
+    wait_until("the log is compacted", async || {
+        consume_values(&source.client, "t", 2).await[..2] == [100, 8]
+    })
+    .await;
+
+    let has_failed = |one: &MirroredPartition<'_>| {
+        one.state == "failed" && one.reason.contains("delete.retention.ms")
+    };
+    destination.cluster.advance_minutes(25 * 60);
+    destination.set(THROTTLE, "-1").await;
+    destination.change(MirrorChange::Resume).await;
+    destination.wait_for_partition("t", has_failed).await;
+
+    // A new leader has not seen the copy start.
+    destination.cluster.kill(1).await;
+    destination.cluster.start_node(1);
+    destination.wait_for_partition("t", has_failed).await;
 }

@@ -4,7 +4,7 @@ use super::{
     CREDITS, DEBITS, INPUT, commit, cutting_over, cycle, inconsistent, input_offset, leaders,
     mirror, name, sample, started, stop,
 };
-use crate::{MirrorCoordinator, SourceSample};
+use crate::{GroupOffset, MirrorCoordinator, SourceSample};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
 use types::TopicPartition;
@@ -162,4 +162,72 @@ fn repartition_records_stay_until_the_recovery_point_has_passed_their_deletion()
         let start = coordinator.log_start_to_follow(&name, &partition, false);
         assert_eq!(start, Some(expected));
     }
+}
+
+/// Regression test: the mirror deleted the records that the group needs from its earlier offsets.
+#[test]
+fn repartition_records_stay_for_the_offsets_from_before_the_recovery_point() {
+    let coordinator = &mut started_with(&[CREDITS]);
+    let repartition = TopicPartition::new("reader-by-key-repartition", 0);
+    let point = coordinator.stored.recovery_point.as_mut().unwrap();
+    let reader = point.groups.get_mut("reader").unwrap();
+    reader
+        .offsets
+        .insert(repartition.clone(), GroupOffset::at(4));
+
+    for (time, expected) in [(1_000, 4), (3_600_000, 9)] {
+        let reports = leaders_with(&[CREDITS], [20, 20, 10, 20]);
+        cycle(coordinator, with_plain_debits(time, 20), reports);
+
+        let mut partition = coordinator.stored.partitions[&name(INPUT)].clone();
+        partition.recovery.as_mut().unwrap().source_start = Some(9);
+        let start = coordinator.log_start_to_follow(&repartition, &partition, true);
+        assert_eq!(start, Some(expected));
+    }
+}
+
+/// Regression test: the group silently continued at the log start, although the results before it were missing.
+#[test]
+fn default_failover_needs_a_decision_if_an_application_has_purged_its_input() {
+    let repartition = TopicPartition::new("reader-by-key-repartition", 0);
+
+    for (output_end, log_start, is_refused) in [(19, 10, false), (19, 11, true), (20, 11, false)] {
+        let coordinator = &mut started_with(&[]);
+        let reports = leaders_with(&[], [20, output_end, 20, 20]);
+        cycle(coordinator, Some(sample(1_000, [20; 4])), reports);
+
+        // The repartition topic has the same offsets as `input`.
+        let stored = &mut coordinator.stored;
+        let point = stored.recovery_point.as_mut().unwrap();
+        for groups in [&mut stored.groups, &mut point.groups] {
+            let offsets = &mut groups.get_mut("reader").unwrap().offsets;
+            offsets.insert(repartition.clone(), offsets[&name(INPUT)].clone());
+        }
+        let partition = stored.partitions[&name(INPUT)].clone();
+        stored.partitions.insert(repartition.clone(), partition);
+        let leader = MirrorLeaderStatus {
+            log_start_offset: log_start,
+            ..coordinator.leaders[&name(INPUT)].clone()
+        };
+        coordinator.leaders.insert(repartition.clone(), leader);
+
+        let progress = coordinator.progress(0, &mirror(), &[].into());
+        for reason in [&*refusal(coordinator), &*progress.failover_refusal] {
+            assert_eq!(reason.contains("reader would skip input"), is_refused);
+        }
+        let chosen = cutting_over(CutoverKind::RecoveryPoint, &[]);
+        assert!(coordinator.failover_blockers(&chosen).is_empty());
+    }
+}
+
+/// Regression test: a partition that fell below the recovery point silently restarted all groups from the beginning.
+#[test]
+fn default_failover_needs_a_decision_if_no_offsets_are_from_before_a_truncation() {
+    let coordinator = &mut started_with(&[]);
+    let reports = leaders_with(&[], [10, 9, 10, 10]);
+    cycle(coordinator, inconsistent(1_000, [10; 4]), reports);
+    assert!(refusal(coordinator).contains("reads all its input again"));
+
+    cycle(coordinator, None, leaders_with(&[], [10; 4]));
+    assert_eq!(refusal(coordinator), "");
 }
