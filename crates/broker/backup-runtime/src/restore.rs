@@ -12,6 +12,7 @@ mod settings;
 mod source;
 mod target;
 mod topics;
+mod transactions;
 mod unrestored;
 
 pub use unrestored::UnrestoredTopic;
@@ -48,6 +49,8 @@ pub struct RestorePlan {
     pub warnings: Vec<String>,
     /// The topics that have records in the bucket, and are not restored.
     pub unrestored: Vec<UnrestoredTopic>,
+    /// The partitions with a transaction that may be visible in only some of its partitions after the restore.
+    pub partial_transactions: Vec<String>,
     /// The selected topics. Empty if the whole cluster is restored.
     selected: Vec<SelectedTopic>,
     admin: Admin,
@@ -84,6 +87,7 @@ impl RestorePlan {
         progress: &dyn Fn(&str),
     ) -> Result<RestorePlan, BackupError> {
         let mut plan = RestorePlan::find_backup(admin, options, open, progress).await?;
+        plan.update_access().await?;
 
         progress("listing the topics in the object store");
         let stored = plan.list_stored_topics().await?;
@@ -99,6 +103,7 @@ impl RestorePlan {
 
         progress("checking the records in the object store");
         plan.recover_logs().await?;
+        plan.partial_transactions = plan.backup.partitions_with_partial_transactions(&plan.logs);
         plan.keep_restored_records().await?;
 
         if plan.options.selection.is_some() {
@@ -174,6 +179,7 @@ impl RestorePlan {
             logs: BTreeMap::new(),
             warnings,
             unrestored: Vec::new(),
+            partial_transactions: Vec::new(),
             selected: Vec::new(),
             admin,
             store,

@@ -2,8 +2,9 @@
 
 use crate::error::BackupError;
 use backup::{
-    Backup, BackupName, CLUSTERS_DIR, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
-    OwnershipStatus, RETAINED_BACKUPS, UnreadPredecessors, cluster_dir, records_dir,
+    Access, Backup, BackupName, CLUSTERS_DIR, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
+    OwnershipStatus, RETAINED_BACKUPS, UnreadPredecessors, access_key, access_offset, cluster_dir,
+    records_dir,
 };
 use remote_storage::{DataKey, Document, RemoteSegmentStore, RemoteStorageError};
 use serde::de::DeserializeOwned;
@@ -14,6 +15,8 @@ use types::Uuid;
 
 const HEARTBEAT: &str = "heartbeat";
 const OWNERSHIP: &str = "ownership";
+/// How often to look for the access object of a running cluster that keeps replacing it.
+const MAX_ACCESS_READS: usize = 5;
 
 /// The backups under the key prefix of an object store. Keys in this interface do not include the prefix.
 pub struct BackupStore {
@@ -142,6 +145,69 @@ impl BackupStore {
         let unused_keys = unused_chunks.iter().map(|key| self.full_key(key));
         self.objects.delete_objects(unused_keys).await?;
         result
+    }
+
+    /// Stores a cluster's users and ACLs, and then deletes its earlier ones.
+    ///
+    /// # Errors
+    /// Fails on an object store error.
+    pub async fn write_access(
+        &self,
+        instance: InstanceId,
+        access: &Access,
+        bytes_per_second: u64,
+    ) -> Result<(), BackupError> {
+        // Offsets can go back in a recovery of the metadata, so whatever is listed first counts as earlier.
+        let mut earlier = self.list_access(instance).await?;
+        earlier.remove(&access.metadata_offset);
+
+        let key = access_key(instance, access.metadata_offset);
+        self.write(&key, &to_json(access), bytes_per_second).await?;
+
+        let earlier_keys = earlier
+            .iter()
+            .map(|offset| self.full_key(&access_key(instance, *offset)));
+        self.objects.delete_objects(earlier_keys).await?;
+        Ok(())
+    }
+
+    /// Reads a cluster's latest users and ACLs, if they are later than `metadata_offset`.
+    pub(crate) async fn read_access_after(
+        &self,
+        instance: InstanceId,
+        metadata_offset: i64,
+    ) -> Result<Option<Access>, BackupError> {
+        let mut reads = 0;
+
+        loop {
+            let latest = self.list_access(instance).await?.pop_last();
+            let Some(offset) = latest.filter(|offset| *offset > metadata_offset) else {
+                return Ok(None);
+            };
+
+            let key = access_key(instance, offset);
+            reads += 1;
+            match self.read(&key).await {
+                Ok(json) => return from_json(&key, &json).map(Some),
+                Err(BackupError::Store(RemoteStorageError::NotFound(_)))
+                    if reads < MAX_ACCESS_READS => {}
+                Err(error) if error.is_unreadable_backup() => {
+                    return Err(BackupError::Rejected(format!(
+                        "cannot read the latest users and ACLs: {error}; to restore those of the backup, even if they \
+                         were deleted since, delete {}",
+                        self.full_key(&key)
+                    )));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns the metadata offsets of a cluster's access objects.
+    async fn list_access(&self, instance: InstanceId) -> Result<BTreeSet<i64>, BackupError> {
+        let keys = self.list(&cluster_dir(instance)).await?;
+        let offsets = keys.iter().filter_map(|key| access_offset(instance, key));
+        Ok(offsets.collect())
     }
 
     /// Returns whether a cluster has a backup, a heartbeat or an ownership object.

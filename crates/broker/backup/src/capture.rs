@@ -106,6 +106,7 @@ impl Backup {
             retention_defaults: retention_defaults(node_config)?,
             group_configs: configs_by_resource(image, GROUP_RESOURCE_TYPE),
             client_metrics: configs_by_resource(image, CLIENT_METRICS_RESOURCE_TYPE),
+            metadata_offset: Some(image.provenance().offset.0),
             users: capture_users(image),
             acls: capture_acls(image),
             quotas: capture_quotas(image),
@@ -374,7 +375,7 @@ fn configs_by_resource(image: &MetadataImage, kind: i8) -> BTreeMap<String, Conf
         .collect_map()
 }
 
-fn capture_users(image: &MetadataImage) -> Vec<UserBackup> {
+pub(crate) fn capture_users(image: &MetadataImage) -> Vec<UserBackup> {
     let users = image.scram_credentials().map(|user| UserBackup {
         name: user.name.to_string(),
         mechanism: user.mechanism,
@@ -386,7 +387,7 @@ fn capture_users(image: &MetadataImage) -> Vec<UserBackup> {
     users.collect()
 }
 
-fn capture_acls(image: &MetadataImage) -> Vec<AclBackup> {
+pub(crate) fn capture_acls(image: &MetadataImage) -> Vec<AclBackup> {
     let acls = image.acls().map(|acl| AclBackup {
         codes: [
             acl.resource_type,

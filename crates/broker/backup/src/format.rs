@@ -26,6 +26,9 @@ pub struct Backup {
     pub predecessors: Vec<InstanceId>,
     /// When the backup started.
     pub time_ms: i64,
+    /// The offset of the last metadata record in the backup, or `None` if its writer stored no access objects.
+    #[serde(default)]
+    pub metadata_offset: Option<i64>,
     /// The topics, without the brokers' internal ones.
     pub topics: Vec<TopicBackup>,
     /// The offsets of consumer, streams and share groups, by group ID.
@@ -234,7 +237,7 @@ pub struct GroupOffset {
 }
 
 /// A SCRAM credential (RFC 5802).
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserBackup {
     /// The user name.
     pub name: String,

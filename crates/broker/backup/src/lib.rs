@@ -2,6 +2,7 @@
 //!
 //! This crate does no I/O. The `backup-runtime` crate accesses the cluster and the object store.
 
+mod access;
 mod applications;
 mod bucket;
 mod capture;
@@ -11,7 +12,9 @@ mod ownership;
 mod recovery;
 mod retention;
 mod selection;
+mod transactions;
 
+pub use access::Access;
 pub use bucket::{StoredTopic, stored_topics};
 pub use capture::{
     SCHEMAS_TOPIC, backups_being_restored, is_backed_up, is_restore_in_progress, truncated_segments,
@@ -22,12 +25,14 @@ pub use format::{
     TopicBackup, UnreadPredecessors, UserBackup,
 };
 pub use names::{
-    BackupName, CLUSTERS_DIR, RETAINED_BACKUPS, cluster_dir, records_dir, unused_chunks,
+    BackupName, CLUSTERS_DIR, RETAINED_BACKUPS, access_key, access_offset, cluster_dir,
+    records_dir, unused_chunks,
 };
 pub use ownership::{Heartbeat, InstanceId, Ownership, OwnershipStatus};
 pub use recovery::{RecoveredLog, current_backups};
 pub use retention::{Expiry, RETENTION_CONFIGS, retention_defaults};
 pub use selection::{AclChanges, SelectedTopic, SelectionError, acl_changes};
+pub use transactions::LastTransaction;
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! thalweg-backups/clusters/INSTANCE/SEQUENCE-ID.backup
+//! thalweg-backups/clusters/INSTANCE/access-METADATA_OFFSET
 //! thalweg-backups/clusters/INSTANCE/heartbeat
 //! thalweg-backups/clusters/INSTANCE/ownership
 //! thalweg-backups/records/INSTANCE/SEQUENCE-ID/TOPIC_ID-PARTITION-END_OFFSET
@@ -67,7 +68,20 @@ impl BackupName {
     }
 }
 
-/// Returns the directory of a cluster's backup, heartbeat and ownership objects.
+/// Returns the key of the object with a cluster's users and ACLs at an offset of its metadata log.
+#[must_use]
+pub fn access_key(instance: InstanceId, metadata_offset: i64) -> String {
+    format!("{}access-{metadata_offset}", cluster_dir(instance))
+}
+
+/// Returns the metadata offset in a key, if it is that of one of the cluster's access objects.
+#[must_use]
+pub fn access_offset(instance: InstanceId, key: &str) -> Option<i64> {
+    let file = key.strip_prefix(&cluster_dir(instance))?;
+    file.strip_prefix("access-")?.parse().ok()
+}
+
+/// Returns the directory of a cluster's backup, access, heartbeat and ownership objects.
 #[must_use]
 pub fn cluster_dir(instance: InstanceId) -> String {
     format!("{CLUSTERS_DIR}{}/", instance.0)

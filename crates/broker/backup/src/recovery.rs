@@ -2,6 +2,7 @@
 
 use crate::format::{Backup, PartitionBackup, RecordChunk, TopicBackup};
 use crate::names::BackupName;
+use crate::transactions::LastTransaction;
 use remote_log::{LeaderEpochHistory, RemoteLog, RemoteLogMetadataEvent, RemoteSegment};
 use std::collections::BTreeSet;
 use types::{LeaderEpoch, Offset};
@@ -17,6 +18,8 @@ pub struct RecoveredLog {
     pub segments: Vec<RemoteSegment>,
     /// The chunks that cover these offsets, in order.
     pub chunks: Vec<RecordChunk>,
+    /// The latest transaction in these records. Only reading the objects reveals it.
+    pub last_transaction: LastTransaction,
 }
 
 impl RecoveredLog {
@@ -115,7 +118,7 @@ impl PartitionBackup {
             start: start.0,
             end: end.0,
             segments,
-            chunks: Vec::new(),
+            ..RecoveredLog::default()
         }
     }
 
@@ -136,8 +139,8 @@ impl PartitionBackup {
         RecoveredLog {
             start: self.log_start,
             end,
-            segments: Vec::new(),
             chunks,
+            ..RecoveredLog::default()
         }
     }
 

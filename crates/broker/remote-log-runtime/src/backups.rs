@@ -1,11 +1,12 @@
-//! The backup coordinator (`docs/rfcs/0005-cluster-restore.md`): schedules cluster backups, writes the cluster's
-//! heartbeat to the object store, and reports on both. Every broker runs it, and the one with the lowest ID acts.
+//! The backup coordinator (`docs/rfcs/0005-cluster-restore.md`): schedules cluster backups and reports on them, and
+//! writes the cluster's heartbeat, users and ACLs to the object store. Every broker runs it, and the one with the
+//! lowest ID acts.
 
 use crate::backup_status::BackupStatus;
 use crate::error::TieringError;
 use crate::leader_tasks::{LocalClusterAccess, client_options};
 use crate::manager::RemoteLogManager;
-use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId, UnreadPredecessors};
+use backup::{Access, Backup, BackupName, DataLoss, Heartbeat, InstanceId, UnreadPredecessors};
 use backup_runtime::{BackupError, BackupJob, BackupStore, create_metadata_topic};
 use client::{Admin, Client};
 use node_context::{DynamicConfig, NodeContext, broker_config};
@@ -20,6 +21,8 @@ use types::{ApiError, ErrorCode, NodeId, Uuid};
 
 /// How often a broker checks whether it is the coordinator, and whether a backup or a heartbeat is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay after a failure to store the users and ACLs.
+const ACCESS_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest delay before a cluster's first backup, and after a backup that failed.
 const MAX_RETRY_DELAY: Duration = Duration::from_mins(5);
 /// The bounds on how long a backup waits for uploads. Between them, it waits for one backup interval.
@@ -43,6 +46,7 @@ pub fn start_backups(
     });
     tokio::task::spawn_local(Rc::clone(&coordinator).run_schedule());
     tokio::task::spawn_local(Rc::clone(&coordinator).run_heartbeats());
+    tokio::task::spawn_local(Rc::clone(&coordinator).run_access_updates());
     tokio::task::spawn_local(coordinator.run_metrics());
 }
 
@@ -342,6 +346,41 @@ impl Coordinator {
             self.store.write_heartbeat(instance, heartbeat).await?;
         }
         Ok(())
+    }
+
+    /// Stores the users and ACLs after each change once the cluster has a backup, however long the next backup takes.
+    async fn run_access_updates(self: Rc<Self>) {
+        let mut stored_image: Option<Arc<_>> = None;
+
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let has_backup = self.remote_logs.backup_status.lock().latest.is_some();
+            let instance = instance_id(&self.context).filter(|_| has_backup && self.is_active());
+            let Some(instance) = instance else {
+                stored_image = None;
+                continue;
+            };
+
+            let image = self.context.image();
+            let previous = stored_image.replace(Arc::clone(&image));
+            if previous
+                .as_deref()
+                .is_some_and(|previous| Access::is_same_in(previous, &image))
+            {
+                continue;
+            }
+
+            let access = Access::from_image(&image);
+            let rate =
+                DynamicConfig::new(&self.context.config, &image).remote_copy_bytes_per_second();
+            if let Err(reason) = self.store.write_access(instance, &access, rate).await {
+                stored_image = None;
+                let metrics = &self.context.metrics.tiered_storage;
+                metrics.upload_or_delete_failures.add(1);
+                tracing::warn!(%reason, "failed to write the users and ACLs to the object store; retrying");
+                tokio::time::sleep(ACCESS_RETRY_DELAY).await;
+            }
+        }
     }
 
     /// Updates the metrics in a task of its own, so that the backup's age keeps growing if backups hang or panic.

@@ -1,6 +1,7 @@
 //! Finds the records of each partition in the object store.
 
 use super::options::BackupSource;
+use super::transactions::{TransactionScan, last_transaction_in_snapshot};
 use super::{MAX_CONCURRENCY, RestorePlan};
 use crate::error::BackupError;
 use backup::{Coverage, PartitionBackup, RecoveredLog, SCHEMAS_TOPIC, TopicBackup};
@@ -149,17 +150,25 @@ impl RestorePlan {
         partition: &PartitionBackup,
         damage: &mut Vec<String>,
     ) -> Result<RecoveredLog, BackupError> {
-        for (intact, chunk) in partition.copy.chunks.iter().enumerate() {
+        let mut scan = TransactionScan::default();
+        let mut intact = 0;
+
+        for chunk in &partition.copy.chunks {
             match self.store.read(&chunk.key).await {
-                Ok(_) => {}
+                Ok(batches) => scan.add_chunk(&batches),
                 Err(error) if error.is_damage() => {
                     damage.push(error.to_string());
-                    return Ok(partition.recover_chunks(intact));
+                    break;
                 }
                 Err(error) => return Err(error),
             }
+            intact += 1;
         }
-        Ok(partition.recover_chunks(partition.copy.chunks.len()))
+
+        Ok(RecoveredLog {
+            last_transaction: scan.last_transaction(),
+            ..partition.recover_chunks(intact)
+        })
     }
 
     /// Recovers a partition from its remote segments. If the log was truncated after the backup, the store has two
@@ -256,7 +265,11 @@ impl RestorePlan {
                 continue;
             };
 
-            let log = partition.recover_segments(&candidates, &stored, &history);
+            let snapshot = self.read_index(tp, latest, IndexKind::Producers).await?;
+            let log = RecoveredLog {
+                last_transaction: last_transaction_in_snapshot(&snapshot),
+                ..partition.recover_segments(&candidates, &stored, &history)
+            };
             if let Some(gap) = last_gap_before(log.start, &candidates, &history) {
                 damage.push(format!(
                     "no segment has offset {gap}, so the segments before it are not restored"
@@ -272,15 +285,25 @@ impl RestorePlan {
         tp: &RemoteTopicPartition,
         segment: &RemoteSegment,
     ) -> Result<Option<LeaderEpochHistory>, BackupError> {
+        let checkpoint = self.read_index(tp, segment, IndexKind::Epochs).await?;
+
+        let history = LeaderEpochHistory::from_checkpoint(&checkpoint);
+        Ok(history.filter(|history| history.matches_segment(segment)))
+    }
+
+    async fn read_index(
+        &self,
+        tp: &RemoteTopicPartition,
+        segment: &RemoteSegment,
+        kind: IndexKind,
+    ) -> Result<Vec<u8>, BackupError> {
         let reader = RemoteSegmentReader::new(Arc::clone(&self.store.objects));
         let source = RemoteSegmentRef {
             topic_partition: Arc::new(tp.clone()),
             segment: Arc::new(segment.clone()),
         };
-        let checkpoint = reader.read_index(&source, IndexKind::Epochs).await?;
 
-        let history = LeaderEpochHistory::from_checkpoint(&checkpoint);
-        Ok(history.filter(|history| history.matches_segment(segment)))
+        Ok(reader.read_index(&source, kind).await?.to_vec())
     }
 
     /// Returns the segments in a directory that have all three objects.

@@ -1,6 +1,6 @@
 //! Restores everything other than topics: configs, group offsets, users, quotas and ACLs.
 
-use super::{MAX_CONCURRENCY, RestorePlan};
+use super::{BackupSource, MAX_CONCURRENCY, RestorePlan};
 use crate::error::BackupError;
 use backup::{Configs, GroupBackup, QuotaBackup};
 use client::acl::{Acl, AclFilter};
@@ -16,6 +16,23 @@ use types::{ErrorCode, LeaderEpoch, ProducerId, Uuid};
 const MAX_ITEMS_PER_REQUEST: usize = 500;
 
 impl RestorePlan {
+    /// Replaces the backup's users and ACLs with the last ones of its cluster, so that no revoked access returns.
+    pub(super) async fn update_access(&mut self) -> Result<(), BackupError> {
+        let Some(offset) = self.backup.metadata_offset else {
+            return Ok(());
+        };
+        // A cluster that restores its own topics has its current ACLs.
+        if self.options.source == BackupSource::Own {
+            return Ok(());
+        }
+
+        let instance = self.name.instance;
+        if let Some(later) = self.store.read_access_after(instance, offset).await? {
+            self.warnings.extend(self.backup.update_access(later));
+        }
+        Ok(())
+    }
+
     /// Fails if the backup has ACLs that the cluster cannot enforce, because it would expose the records to everyone.
     pub(super) async fn check_acls(&self) -> Result<(), BackupError> {
         if self.backup.acls.is_empty() {

@@ -216,6 +216,7 @@ fn start_restored(context: &ScenarioContext<'_>) -> Result<Node, TestError> {
         &file,
         "--from-prefix",
         "destination/",
+        "--yes",
     ])?;
     Ok(node)
 }

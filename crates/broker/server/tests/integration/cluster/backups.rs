@@ -1,6 +1,7 @@
 //! Cluster backups and restores, with a directory as the object store.
 
 mod encryption;
+mod later_changes;
 mod selection;
 mod tenants;
 

@@ -5,6 +5,7 @@ use backup_runtime::{
     BackupSource, ExpiredRecords, RestoreOptions, RestorePlan, TopicSelection, UnrestoredTopic,
 };
 use clap::Args;
+use cli_common::confirm::ConfirmArgs;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_count, sanitize_for_terminal};
 use cli_common::properties::load_properties;
@@ -14,6 +15,9 @@ use config::TieredStorageConfig;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use types::Uuid;
+
+const PARTIAL_TRANSACTIONS_WARNING: &str = "transactions were running during the backup or after it, and each \
+    partition has its own recovery point, so some may be visible in one partition and missing in another";
 
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("source"))]
@@ -58,6 +62,8 @@ pub(crate) struct RestoreArgs {
     /// Check the backup and show the recovery points without changing anything
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
 }
 
 impl RestoreArgs {
@@ -120,6 +126,15 @@ pub(super) async fn run(
     };
 
     let mut plan = RestorePlan::new(admin.clone(), options, &progress).await?;
+    if !plan.partial_transactions.is_empty() {
+        output::print_warning(PARTIAL_TRANSACTIONS_WARNING);
+    }
+    if !args.dry_run {
+        let verb = "restore possibly incomplete transactions in";
+        args.confirm
+            .ask(verb, "partition", &plan.partial_transactions)?;
+    }
+
     if !args.dry_run
         && let Err(error) = plan.execute(&progress).await
     {
@@ -160,6 +175,7 @@ fn print_json(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
     output::print_json_line(&json!({
         "backup": plan.name.id.to_string(), "cluster_id": plan.backup.cluster_id, "time_ms": plan.backup.time_ms,
         "dry_run": dry_run, "partitions": partitions.collect::<Vec<_>>(), "warnings": plan.warnings,
+        "partial_transactions": plan.partial_transactions,
         "unrestored": plan.unrestored.iter().map(unrestored_json).collect::<Vec<_>>(),
     }))
 }
