@@ -7,11 +7,11 @@
 //! The cluster's command topic is the only authoritative state. Rows on local disk are copies that can be deleted.
 
 mod bounded;
+mod broker_acls;
 mod clients;
 mod copy;
 mod cutover;
 mod datums;
-mod dead_letter_copies;
 mod engine;
 mod error;
 mod interrupt;

@@ -95,6 +95,14 @@ pub(crate) fn derived_from_config(query: &PersistentQuery) -> (String, String) {
     (DERIVED_FROM_CONFIG.to_owned(), origins.join(","))
 }
 
+/// Works like [`derived_from_config`], but leaves out the result, which a query without an author need not be allowed
+/// to read.
+pub(crate) fn derived_from_sources_config(query: &PersistentQuery) -> (String, String) {
+    let sources = Vec::from_iter(BTreeSet::from_iter(query.topics()));
+
+    (DERIVED_FROM_CONFIG.to_owned(), sources.join(","))
+}
+
 fn origins(query: &PersistentQuery) -> BTreeSet<String> {
     let mut origins = BTreeSet::from_iter(query.topics());
     origins.insert(query.into.topic.clone());

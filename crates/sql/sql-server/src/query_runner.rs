@@ -1,11 +1,13 @@
 //! Runs persistent queries on a few shared threads. Each query is a streams application with its own consumer group,
 //! because queries consume their input independently.
 
+use crate::broker_acls::BrokerAcls;
 use crate::cutover::check_progress_is_complete;
-use crate::dead_letter_copies::DeadLetterCopies;
 use crate::error::Error;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
-use crate::query_resources::{DEAD_LETTER_POLICY, dead_letter_topic, derived_from_config};
+use crate::query_resources::{
+    DEAD_LETTER_POLICY, dead_letter_topic, derived_from_config, derived_from_sources_config,
+};
 use crate::threads::{CLIENT_ID, JobSpawner, QueryThreadPool};
 use crate::user_clients::{BrokerIdentity, UserClients};
 use client::{Admin, Client};
@@ -265,12 +267,6 @@ impl QueryRunner {
         let skipped = Arc::new(SkipCounters::default());
         let mut options = self.options_for(&query, &skipped);
         options.original_topic_ids = original_topic_ids;
-        // With ACLs, the internal topics must be hidden from users who may not read the sources or the result.
-        if permissions.is_some() {
-            options
-                .enforced_topic_configs
-                .extend([derived_from_config(&query)]);
-        }
 
         let (desired_state, initial_state) = if is_paused {
             (DesiredQueryState::Pause, QueryState::Paused)
@@ -635,9 +631,16 @@ impl PersistentQueryTask {
     }
 
     async fn run_application(&self, client: &Client) -> Result<RunEnd, Error> {
-        let copies = DeadLetterCopies::decide(self.copies_dead_letters, client).await;
+        let acls = match self.permissions {
+            Some(_) => BrokerAcls::enabled(client),
+            None => BrokerAcls::ask(client).await,
+        };
+
+        let protection = self.topic_protection(&acls).await;
         let mut options = self.options.clone();
-        options.dead_letters.copies_records = copies.is_enabled();
+        options.enforced_topic_configs.extend(protection);
+        options.dead_letters.copies_records =
+            self.copies_dead_letters.unwrap_or(!acls.may_be_enabled());
 
         let app = App::new(
             &self.identity.application,
@@ -650,7 +653,7 @@ impl PersistentQueryTask {
         let stop = async {
             tokio::select! {
                 () = self.forward_control_requests(handle) => {}
-                () = copies.wait_until_outdated() => end = Ok(RunEnd::SettingsOutdated),
+                () = acls.wait_until_outdated() => end = Ok(RunEnd::SettingsOutdated),
                 error = self.wait_for_revocation(), if self.permissions.is_some() => end = Err(error),
             }
         };
@@ -658,6 +661,26 @@ impl PersistentQueryTask {
         supervise(application, &self.skipped).await?;
 
         end
+    }
+
+    /// Returns the config that hides the query's own topics from users who may not read its sources, if it needs one.
+    async fn topic_protection(&self, acls: &BrokerAcls) -> Option<(String, String)> {
+        if self.permissions.is_some() {
+            return Some(derived_from_config(&self.query));
+        }
+        if !acls.may_be_enabled() {
+            return None;
+        }
+
+        let application = &self.identity.application;
+        if !acls.can_protect_topics_of(application).await {
+            tracing::warn!(
+                "these brokers cannot extend the ACLs of a query's sources to its own topics; restrict access to the \
+                 topics {application}-*"
+            );
+            return None;
+        }
+        Some(derived_from_sources_config(&self.query))
     }
 
     fn authorize(&self) -> Result<(), Error> {

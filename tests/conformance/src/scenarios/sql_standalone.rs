@@ -1,4 +1,4 @@
-//! SQL outside a node lends nobody its Kafka user, and copies no protected record to a dead-letter topic.
+//! SQL outside a node lends nobody its Kafka user, and exposes no protected record in the topics of a query.
 
 use super::cli_commands::thalweg_binary;
 use conformance::error::{TestError, ensure};
@@ -12,6 +12,8 @@ const LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule req
     password=\"secret\" user_etl=\"secret\";";
 const DECLARE: &str = "CREATE STREAM pay (n INT) WITH (KAFKA_TOPIC = 'pay', VALUE_FORMAT = 'JSON')";
 const START_QUERY: &str = "CREATE STREAM copied AS SELECT n FROM pay";
+const START_STATEFUL_QUERY: &str =
+    "CREATE TABLE counts AS SELECT n, COUNT(*) AS c FROM pay GROUP BY n";
 
 pub(super) fn protects_records(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
@@ -54,7 +56,7 @@ pub(super) fn protects_records(context: &ScenarioContext<'_>) -> Result<(), Test
     run(&mut thalweg(&["produce", "pay", "record"]), CLIENT_DEADLINE)?;
 
     check_shell_port(context, thalweg(&["sql", "--postgres", "0"]))?;
-    check_dead_letters(context, &thalweg)?;
+    check_query_topics(context, &thalweg)?;
     node.stop()
 }
 
@@ -80,7 +82,7 @@ fn check_shell_port(context: &ScenarioContext<'_>, mut shell: Command) -> Result
     shell.stop()
 }
 
-fn check_dead_letters(
+fn check_query_topics(
     context: &ScenarioContext<'_>,
     thalweg: &dyn Fn(&[&str]) -> Command,
 ) -> Result<(), TestError> {
@@ -88,18 +90,19 @@ fn check_dead_letters(
     let (server, url) = ChildProcess::start_until_ready(&mut server, &context.path("sql.log"))?;
 
     let mut shell = thalweg(&["sql", "--server", &url, "-e", DECLARE, "-e", START_QUERY]);
-    run(&mut shell, CLIENT_DEADLINE)?;
+    run(shell.args(["-e", START_STATEFUL_QUERY]), CLIENT_DEADLINE)?;
 
-    let read_dead_letter = || {
+    let find_topic = |suffix: &str| -> Result<Option<String>, TestError> {
         let topics = run(&mut thalweg(&["topic", "list"]), CLIENT_DEADLINE)?.stdout_text();
-        let Some(topic) = topics
-            .split_whitespace()
-            .find(|word| word.ends_with("-dead"))
-        else {
+        let mut words = topics.split_whitespace();
+        Ok(words.find(|word| word.ends_with(suffix)).map(str::to_owned))
+    };
+    let read_dead_letter = || {
+        let Some(topic) = find_topic("-dead")? else {
             return Ok(None);
         };
 
-        let mut consume = thalweg(&["consume", topic, "--raw", "-o", "json"]);
+        let mut consume = thalweg(&["consume", &topic, "--raw", "-o", "json"]);
         let records = run_unchecked(&mut consume, CLIENT_DEADLINE)?.stdout_text();
         Ok(records.contains("__streams.errors").then_some(records))
     };
@@ -112,5 +115,24 @@ fn check_dead_letters(
     ensure(!record.contains("confidential"), || {
         format!("the record was copied: {record}")
     })?;
+
+    let allow_all = ["acl", "allow", "guest", "read", "--topic", "*"];
+    run(&mut thalweg(&allow_all), CLIENT_DEADLINE)?;
+    let deny_source = ["acl", "deny", "guest", "read", "--topic", "pay"];
+    run(&mut thalweg(&deny_source), CLIENT_DEADLINE)?;
+
+    for suffix in ["-changelog", "-repartition", "-dead"] {
+        let is_protected = || {
+            let Some(topic) = find_topic(suffix)? else {
+                return Ok(None);
+            };
+
+            let mut why = thalweg(&["acl", "why", "guest", "read", "--topic", &topic]);
+            let decision = run_unchecked(&mut why, CLIENT_DEADLINE)?.stdout_text();
+            Ok(decision.contains("derived from topic pay").then_some(()))
+        };
+        let failure = || format!("a wildcard ACL opens the topic *{suffix}");
+        poll_until(CLIENT_DEADLINE, failure, is_protected)?;
+    }
     server.stop()
 }
