@@ -376,7 +376,7 @@ impl Quorum {
             RaftInput::Request { from, id, request } => self.on_request(from, id, request, out),
             RaftInput::Response { from, response } => self.on_response(from, response, out),
             RaftInput::PeerExited(node) => self.on_peer_exited(node, out),
-            RaftInput::RequestFailed(node) => self.on_request_failed(node),
+            RaftInput::RequestFailed(node) => self.on_request_failed(node, out),
             RaftInput::LogDurableUpTo(end) => self.on_log_durable(self.local_id(), end, out),
             RaftInput::ResponseProgress(from) => self.on_response_progress(from),
             RaftInput::SnapshotChunkSent { to, bytes } => self.on_snapshot_chunk_sent(to, bytes),
@@ -442,7 +442,7 @@ impl Quorum {
             | Response::Fetch(FetchResponse { epoch, .. })
                 if !self.is_acceptable_epoch(epoch, RESPONSE_EPOCH_MAX) =>
             {
-                self.on_request_failed(from);
+                self.on_request_failed(from, out);
             }
             Response::Vote(response) => self.on_vote_response(from, response, out),
             Response::Epoch(response) => {

@@ -7,6 +7,9 @@
 //! - The candidate's log is empty, and this node knows of no record anywhere. This is a new cluster's first election.
 //! - Every other voter has reported its log in a pre-vote request, and none is ahead of the candidate.
 //!
+//! Before it runs in a first election, it also waits for the pre-vote of every voter that it can reach. Otherwise two
+//! replaced disks would form a new cluster beside a running voter that has the old one.
+//!
 //! A node stops catching up when it votes in a first election, reaches a leader's high watermark, or becomes leader.
 
 use super::{Quorum, RaftOutput};
@@ -32,6 +35,11 @@ impl Quorum {
         if self.catch_up.take().is_some() {
             out.push(RaftOutput::CaughtUp);
         }
+    }
+
+    /// Returns whether electing this node would start a new cluster, although it may only have lost its disk.
+    pub(super) fn would_start_new_cluster(&self) -> bool {
+        self.catch_up.is_some() && self.log.last_epoch_end() == EpochEnd::EMPTY
     }
 
     /// Ends the catching up if this node is about to vote for an empty log. Only a new cluster elects such a candidate,

@@ -133,6 +133,8 @@ pub(super) struct Campaign {
     kind: VoteKind,
     granted_by: BTreeSet<NodeId>,
     denied_by: BTreeSet<NodeId>,
+    /// The voters that have exited, or whose response has failed or is overdue.
+    unreachable: BTreeSet<NodeId>,
     /// When to give up.
     deadline: MonotonicTime,
     /// When to repeat the requests that have no response.
@@ -207,6 +209,12 @@ impl Quorum {
     /// Acts on the current role's most important expired timer, if any.
     pub(super) fn on_tick(&mut self, out: &mut Vec<RaftOutput>) {
         let now = self.now;
+
+        if let Role::Campaigning(campaign) = &self.role
+            && now >= campaign.deadline.min(campaign.retry_at)
+        {
+            self.stop_waiting_for(&self.peers(), out);
+        }
 
         match &self.role {
             Role::Starting => self.start(out),
@@ -450,6 +458,7 @@ impl Quorum {
             kind,
             granted_by: BTreeSet::new(),
             denied_by: BTreeSet::new(),
+            unreachable: BTreeSet::new(),
             deadline: self.election_deadline(),
             retry_at: self.now,
         };
@@ -674,12 +683,41 @@ impl Quorum {
             return;
         }
 
+        campaign.unreachable.remove(&from);
         if response.granted {
             campaign.granted_by.insert(from);
         } else {
             campaign.denied_by.insert(from);
         }
         self.count_votes(out);
+    }
+
+    /// Continues the campaign without those of `voters` that have not responded.
+    fn stop_waiting_for(&mut self, voters: &[NodeId], out: &mut Vec<RaftOutput>) {
+        let Role::Campaigning(campaign) = &mut self.role else {
+            return;
+        };
+
+        for &voter in voters {
+            if !campaign.has_response_from(voter) {
+                campaign.unreachable.insert(voter);
+            }
+        }
+        self.count_votes(out);
+    }
+
+    /// Returns whether a voter may have the cluster that this node's election would replace with a new one.
+    fn may_replace_cluster(&self, campaign: &Campaign) -> bool {
+        if !campaign.is_pre_vote() || !self.would_start_new_cluster() {
+            return false;
+        }
+
+        self.peers().into_iter().any(|voter| {
+            // A voter that is still in epoch 0 has no records, whatever its reason for the denial.
+            let is_empty = campaign.granted_by.contains(&voter)
+                || (campaign.denied_by.contains(&voter) && self.state.epoch == LeaderEpoch(0));
+            !is_empty && !campaign.unreachable.contains(&voter)
+        })
     }
 
     /// Ends the campaign if a majority has granted its vote, or if too many voters have denied it.
@@ -689,7 +727,7 @@ impl Quorum {
         };
 
         let majority = self.majority_size();
-        let has_won = campaign.granted_by.len() >= majority;
+        let has_won = campaign.granted_by.len() >= majority && !self.may_replace_cluster(campaign);
         let can_still_win = campaign.denied_by.len() + majority <= self.voter_states.len();
 
         if has_won {
@@ -876,12 +914,15 @@ impl Quorum {
             && self.voter_states.contains_key(&node)
         {
             campaign.denied_by.insert(node);
+            campaign.unreachable.insert(node);
             self.count_votes(out);
         }
     }
 
     /// Handles a lost request. A follower retries after a backoff; vote requests have their own retry timer.
-    pub(super) fn on_request_failed(&mut self, node: NodeId) {
+    pub(super) fn on_request_failed(&mut self, node: NodeId, out: &mut Vec<RaftOutput>) {
+        self.stop_waiting_for(&[node], out);
+
         let retry_at = self.now.plus(self.settings.timeouts.retry_backoff);
         if let Role::Follower(following) = &mut self.role
             && following.leader == node

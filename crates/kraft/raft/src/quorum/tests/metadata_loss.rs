@@ -84,6 +84,32 @@ impl TestNode {
         self.request(from, Request::Vote(request))
     }
 
+    /// Starts a node with an empty disk in `epoch`, whose pre-vote voter 2 has granted.
+    fn empty_with_majority(epoch: i32) -> TestNode {
+        let mut node = TestNode::catching_up(3, EpochEnd::EMPTY, EpochEnd::EMPTY);
+        node.quorum
+            .become_unattached(LeaderEpoch(epoch), &mut Vec::new());
+        node.tick_at_next_deadline();
+        node.answer_pre_vote(2, true);
+        node
+    }
+
+    fn tick_at_next_deadline(&mut self) {
+        self.now = self.quorum.next_deadline().unwrap();
+        self.step(RaftInput::Tick);
+    }
+
+    fn answer_pre_vote(&mut self, from: i32, granted: bool) {
+        let response = Response::Vote(VoteResponse {
+            epoch: self.quorum.epoch(),
+            leader: None,
+            granted,
+            pre_vote: true,
+        });
+        let from = NodeId(from);
+        self.step(RaftInput::Response { from, response });
+    }
+
     fn follow(&mut self, epoch: i32) {
         let epoch = LeaderEpoch(epoch);
         self.request(2, Request::BeginQuorumEpoch { epoch });
@@ -149,6 +175,36 @@ fn empty_voter_waits_for_the_logs_of_all_other_voters() {
     node.receive_pre_vote(3, complete);
     assert!(!node.grants_vote(2, stale));
     assert!(node.grants_vote(3, complete));
+}
+
+#[test]
+fn two_empty_voters_do_not_form_a_cluster_beside_a_voter_that_has_one() {
+    let mut node = TestNode::empty_with_majority(7);
+    node.answer_pre_vote(3, false);
+
+    for _ in 0..10 {
+        assert_eq!(node.quorum.epoch(), LeaderEpoch(7));
+        node.tick_at_next_deadline();
+    }
+}
+
+#[test]
+fn new_cluster_forms_once_the_third_voter_is_empty_or_unreachable() {
+    let outcomes: [fn(&mut TestNode); 5] = [
+        |node| node.answer_pre_vote(3, true),
+        |node| node.answer_pre_vote(3, false),
+        |node| drop(node.step(RaftInput::RequestFailed(NodeId(3)))),
+        |node| drop(node.step(RaftInput::PeerExited(NodeId(3)))),
+        TestNode::tick_at_next_deadline,
+    ];
+
+    for outcome in outcomes {
+        let mut node = TestNode::empty_with_majority(0);
+        assert_eq!(node.quorum.role().name(), "prospective");
+
+        outcome(&mut node);
+        assert_eq!(node.quorum.role().name(), "candidate");
+    }
 }
 
 #[test]
