@@ -180,6 +180,13 @@ groups:
         annotations:
           summary: "No broker reports the progress of mirror {{ $labels.mirror }}, so its other alerts cannot fire"
           description: Check that the topic __thalweg_mirrors has a leader, and that Prometheus scrapes it. A failover needs that broker.
+      - alert: ThalwegDeadLettersBlocked
+        expr: rate(thalweg_share_dead_letters_total{outcome="failed"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write a share group's dead letters, so the group will stop at them"
+          description: The node's log names the group and the cause. Correct the dead-letter topic or its ACLs.
       - alert: ThalwegSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(thalweg_commit_seconds_bucket[5m]))) > 0.5
         for: 10m

@@ -234,7 +234,7 @@ impl SharePartitionManager {
         if let Some(reason) =
             dead_letters::topic_rejection_reason(&self.config, image, &target.topic)
         {
-            tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {reason}");
+            tracing::warn!(%group, topic = %target.topic, "the group cannot write dead letters: {reason}");
         }
     }
 

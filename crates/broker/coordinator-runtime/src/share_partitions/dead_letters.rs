@@ -1,8 +1,11 @@
 //! Dead-letter queue (KIP-1191). Records that a share group gives up on are written to the group's dead-letter topic,
 //! with headers that identify their source. The writes run on the coordinator thread, so no client waits for them.
-//! A record may be dead-lettered twice if the leader fails before the share coordinator learns of the write. A write
-//! is retried for as long as the dead-letter topic is unavailable, and without the copy if that is too large. A record
-//! that the topic rejects for another reason is lost, as in Kafka. Thalweg reports the loss in its log and in a metric.
+//! A record may be dead-lettered twice if the leader fails before the share coordinator learns of the write.
+//!
+//! Unlike in Kafka, a record is not archived until its dead letter is written. A write is retried whatever made it
+//! fail, and without the copy if that is too large. It is given up only if the group no longer has a dead-letter topic,
+//! or if the record has been deleted.
+//!
 //! Each write is authorized as the user who configured the dead-letter topic. If this broker leads the destination
 //! partition, it appends directly, because a standalone node has no credentials with which to connect to itself.
 
@@ -21,7 +24,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};
 use record::{BatchBuilder, BatchOptions, BatchView, CompressionScratch, Header, NewRecord};
-use share_coordinator::DeadLetterRange;
+use share_coordinator::{DeadLetterRange, SharePartitionKey};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -37,6 +40,8 @@ const REPLICATION_TIMEOUT_MS: i32 = 5_000;
 /// The delay (ms) before a retry grows by this much with each attempt, up to the maximum.
 const RETRY_BACKOFF_MS: i64 = 500;
 const MAX_RETRY_BACKOFF_MS: i64 = 30_000;
+/// The least time between two log messages about the failed writes of one share partition.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How often (ms) to check whether a dead-letter batch appended to a local partition has been committed.
 const COMMIT_CHECK_MS: i64 = 10;
 /// The maximum number of dead-letter records per request.
@@ -66,7 +71,11 @@ struct PendingDeadLetter {
 
 /// The dead-letter records waiting to be written.
 #[derive(Default)]
-pub(crate) struct DeadLetterWriteQueue(Mutex<Vec<PendingDeadLetter>>);
+pub(crate) struct DeadLetterWriteQueue {
+    pending: Mutex<Vec<PendingDeadLetter>>,
+    /// When a failed write was last logged, for each share partition that has had one recently.
+    reported_at: Mutex<BTreeMap<SharePartitionKey, MonotonicTime>>,
+}
 
 /// A header's key and value.
 type OwnedHeader = (String, Option<Vec<u8>>);
@@ -171,7 +180,7 @@ impl DeadLetterWriteQueue {
         }
 
         if !dead_letters.is_empty() {
-            self.0.lock().extend(dead_letters);
+            self.pending.lock().extend(dead_letters);
             coordinators.waker.wake_now();
         }
     }
@@ -180,7 +189,7 @@ impl DeadLetterWriteQueue {
     pub(super) fn write_due(&self, coordinators: &Arc<Coordinators>) -> Option<MonotonicTime> {
         let now = coordinators.context.clock.monotonic();
         let due: Vec<PendingDeadLetter> = self
-            .0
+            .pending
             .lock()
             .extract_if(.., |dead_letter| dead_letter.next_attempt <= now)
             .collect();
@@ -189,11 +198,25 @@ impl DeadLetterWriteQueue {
             dead_letter.write(coordinators);
         }
 
-        let queue = self.0.lock();
+        let queue = self.pending.lock();
         queue
             .iter()
             .map(|dead_letter| dead_letter.next_attempt)
             .min()
+    }
+
+    /// Returns whether a failed write of this share partition is logged, and if so, notes that it was.
+    fn should_report(&self, key: &SharePartitionKey, now: MonotonicTime) -> bool {
+        let is_recent = |at: &MonotonicTime| now.since(*at) < REPORT_INTERVAL;
+
+        let mut reported_at = self.reported_at.lock();
+        if reported_at.get(key).is_some_and(is_recent) {
+            return false;
+        }
+
+        reported_at.retain(|_, at| is_recent(at));
+        reported_at.insert(key.clone(), now);
+        true
     }
 }
 
@@ -250,8 +273,7 @@ pub(super) fn topic_rejection_reason(
 }
 
 impl PendingDeadLetter {
-    /// Makes one attempt to write the records, or checks whether the previous attempt has been committed. Drops them if
-    /// the group has no usable dead-letter topic.
+    /// Makes one attempt to write the records, or checks whether the previous attempt has been committed.
     fn write(mut self, coordinators: &Arc<Coordinators>) {
         if let Some((partition, awaited)) = self.pending_append.take() {
             return self.await_commit(coordinators, partition, awaited);
@@ -277,14 +299,14 @@ impl PendingDeadLetter {
         let topic = &target.topic;
         if let Some(reason) = topic_rejection_reason(&coordinators.context.config, &image, topic) {
             let reason = format!("{topic} cannot be used as a dead-letter topic: {reason}");
-            return self.abandon(coordinators, &reason);
+            return self.retry(coordinators, &reason);
         }
         if let Err(reason) = self.authorize(coordinators, &image, &target) {
-            return self.abandon(coordinators, &reason);
+            return self.retry(coordinators, &reason);
         }
 
         let Some((index, leader)) = self.destination(&image, topic) else {
-            return self.retry(coordinators);
+            return self.retry(coordinators, &format!("{topic} has no partitions"));
         };
         let batch = self.build_batch(coordinators, &image, &target);
         if leader != coordinators.context.node_id {
@@ -356,7 +378,7 @@ impl PendingDeadLetter {
         batch: Vec<u8>,
     ) {
         let Some(address) = coordinators.context.broker_address(leader) else {
-            return self.retry(coordinators);
+            return self.retry(coordinators, &format!("{topic}-{index} has no leader"));
         };
 
         let partition = PartitionProduceData {
@@ -378,7 +400,7 @@ impl PendingDeadLetter {
 
         let outbound = match PeerRequest::new(&request, PRODUCE_VERSION, PRODUCE_TIMEOUT) {
             Ok(outbound) => outbound,
-            Err(error) => return self.abandon(coordinators, &error.to_string()),
+            Err(error) => return self.retry(coordinators, &error.to_string()),
         };
 
         let owner = Arc::clone(coordinators);
@@ -394,10 +416,7 @@ impl PendingDeadLetter {
     ) {
         match response {
             Ok(body) => self.on_outcome(coordinators, parse_error_code(&body)),
-            Err(error) => {
-                tracing::warn!(share = %self.share_partition.key, %error, "failed to send dead-letter records");
-                self.retry(coordinators);
-            }
+            Err(error) => self.retry(coordinators, &format!("the request failed: {error}")),
         }
     }
 
@@ -418,18 +437,12 @@ impl PendingDeadLetter {
         }
     }
 
-    /// Handles the result of a write: finishes, retries, splits a batch that is too large, or drops the records.
+    /// Handles the result of a write: finishes, retries, or shrinks a batch that is too large.
     fn on_outcome(mut self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
         let can_split = self.range.first_offset < self.range.last_offset;
 
         match code {
             ErrorCode::None => self.complete(coordinators),
-            ErrorCode::NotLeaderOrFollower
-            | ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::NotEnoughReplicas
-            | ErrorCode::NotEnoughReplicasAfterAppend
-            | ErrorCode::KafkaStorageError
-            | ErrorCode::RequestTimedOut => self.retry(coordinators),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if can_split => {
                 self.retry_in_halves(coordinators);
             }
@@ -438,9 +451,10 @@ impl PendingDeadLetter {
                 self.schedule(coordinators, 0);
             }
             code => {
-                let name = code.name();
-                let reason = format!("the dead-letter topic rejected the records with {name}");
-                self.abandon(coordinators, &reason);
+                // The copy may fit once the operator has corrected the topic.
+                self.is_too_large = false;
+                let reason = format!("the write failed with {}", code.name());
+                self.retry(coordinators, &reason);
             }
         }
     }
@@ -570,12 +584,26 @@ impl PendingDeadLetter {
 
     /// Schedules another attempt. The records stay in flight until one succeeds, so the share partition's limit on such
     /// records bounds the queue.
-    fn retry(mut self, coordinators: &Arc<Coordinators>) {
-        self.attempts = self.attempts.saturating_add(1);
-        if self.attempts.is_power_of_two() {
-            tracing::warn!(share = %self.share_partition.key, attempts = self.attempts, "the dead-letter topic is unavailable");
+    fn retry(mut self, coordinators: &Arc<Coordinators>, reason: &str) {
+        let start_offset = self
+            .share_partition
+            .with_state(coordinators, |share| (share.start_offset(), false));
+        // Deleted records no longer count toward that limit.
+        if matches!(start_offset, Ok(Some(start)) if start > self.range.last_offset) {
+            let reason = format!("the records were deleted while they waited: {reason}");
+            return self.abandon(coordinators, &reason);
         }
 
+        let metrics = &coordinators.context.metrics.share_groups;
+        metrics.dead_letters_failed.add(self.record_count());
+
+        let key = &self.share_partition.key;
+        let queue = &coordinators.share_partitions.dead_letter_queue;
+        if queue.should_report(key, coordinators.context.clock.monotonic()) {
+            tracing::warn!(share = %key, "records are waiting for the dead-letter topic: {reason}");
+        }
+
+        self.attempts = self.attempts.saturating_add(1);
         let delay_ms = RETRY_BACKOFF_MS * i64::from(self.attempts);
         self.schedule(coordinators, delay_ms.min(MAX_RETRY_BACKOFF_MS));
     }
@@ -584,8 +612,8 @@ impl PendingDeadLetter {
         let due = coordinators.context.clock.monotonic().plus_millis(delay_ms);
         self.next_attempt = due;
 
-        let DeadLetterWriteQueue(queue) = &coordinators.share_partitions.dead_letter_queue;
-        queue.lock().push(self);
+        let queue = &coordinators.share_partitions.dead_letter_queue;
+        queue.pending.lock().push(self);
         coordinators.waker.wake_no_later_than(Some(due));
     }
 
@@ -612,8 +640,7 @@ impl PendingDeadLetter {
         self.range.last_offset.abs_diff(self.range.first_offset) + 1
     }
 
-    /// Archives the source records in the share partition, whether or not they were successfully written to the
-    /// dead-letter topic.
+    /// Archives the source records in the share partition.
     fn archive(self, coordinators: &Arc<Coordinators>) {
         let share_partition = &self.share_partition;
         let archived = share_partition.with_state(coordinators, |share| {

@@ -21,7 +21,9 @@ pub struct ShareMetrics {
     pub rewinds: Counter,
     /// Records written to a dead-letter topic.
     pub dead_letters_written: Counter,
-    /// Records that could not be written to their dead-letter topic.
+    /// Records whose write to a dead-letter topic failed and will be retried, once for each attempt.
+    pub dead_letters_failed: Counter,
+    /// Records that were deleted, or whose group gave up its dead-letter topic, before they could be written to it.
     pub dead_letters_lost: Counter,
 }
 
@@ -36,6 +38,7 @@ impl ShareMetrics {
             "thalweg_share_partition_rewinds_total" => Series::single(self.rewinds.get()),
             "thalweg_share_dead_letters_total" => vec![
                 Series::new(&[("outcome", &"written")], self.dead_letters_written.get()),
+                Series::new(&[("outcome", &"failed")], self.dead_letters_failed.get()),
                 Series::new(&[("outcome", &"lost")], self.dead_letters_lost.get()),
             ],
             _ => return self.coordinator.series(name, "thalweg_share_coordinator_"),
@@ -54,6 +57,7 @@ impl ShareMetrics {
             &self.expired_locks,
             &self.rewinds,
             &self.dead_letters_written,
+            &self.dead_letters_failed,
             &self.dead_letters_lost,
         ] {
             counter.add(7);

@@ -128,8 +128,11 @@ async fn single_node_with_tls_writes_dead_letter_records() {
 }
 
 /// Starts a node whose group copies its dead letters to `dlq.t`.
-async fn start_copying_node(name: &str) -> (Cluster, Client) {
-    let (cluster, client) = start_secured_node(name, &[]).await;
+async fn start_copying_node(
+    name: &str,
+    configs: &[(&'static str, &'static str)],
+) -> (Cluster, Client) {
+    let (cluster, client) = start_secured_node(name, configs).await;
     let group = ConfigResource::Group("workers".to_owned());
     set_config(&client, &group, TOPIC_NAME, Some("dlq.t"))
         .await
@@ -196,7 +199,7 @@ async fn dead_letter_headers(client: &Client, headers: &[Header<'_>]) -> Vec<Str
 
 #[tokio::test]
 async fn dead_letter_keeps_the_headers_of_its_record() {
-    let (_cluster, client) = start_copying_node("dlq-headers").await;
+    let (_cluster, client) = start_copying_node("dlq-headers", &[]).await;
     let headers = [
         ("trace", Some("1")),
         ("__dlq.errors.topic", Some("earlier")),
@@ -217,7 +220,7 @@ async fn dead_letter_keeps_the_headers_of_its_record() {
 
 #[tokio::test]
 async fn dead_letter_that_is_too_large_still_names_its_source() {
-    let (_cluster, client) = start_copying_node("dlq-large").await;
+    let (_cluster, client) = start_copying_node("dlq-large", &[]).await;
     let topic = ConfigResource::Topic("dlq.t".to_owned());
     set_config(&client, &topic, "max.message.bytes", Some("1000"))
         .await
@@ -236,6 +239,37 @@ async fn dead_letter_that_is_too_large_still_names_its_source() {
             "__dlq.errors.offset=0"
         ]
     );
+}
+
+#[tokio::test]
+async fn dead_letter_waits_until_its_topic_is_corrected() {
+    let metrics = [("thalweg.metrics.listen", "127.0.0.1:0")];
+    let mistakes = [
+        ("errors.deadletterqueue.group.enable", "false", "true"),
+        ("max.message.bytes", "100", "1000"),
+    ];
+
+    for (name, wrong, right) in mistakes {
+        let (cluster, client) = start_copying_node(&format!("dlq-{wrong}"), &metrics).await;
+        let topic = ConfigResource::Topic("dlq.t".to_owned());
+        set_config(&client, &topic, name, Some(wrong))
+            .await
+            .expect("the config should be set");
+
+        produce_and_reject(&client, 7).await;
+        wait_until("a write has failed", async || {
+            let metrics = cluster.scrape_all_metrics().await;
+            let series = "thalweg_share_dead_letters_total{outcome=\"failed\"} ";
+            let count = metrics.lines().find_map(|line| line.strip_prefix(series));
+            count.is_some_and(|count| count != "0")
+        })
+        .await;
+
+        set_config(&client, &topic, name, Some(right))
+            .await
+            .expect("the config should be set");
+        assert_eq!(consume_values(&client, "dlq.t", 1).await, [7], "{name}");
+    }
 }
 
 #[tokio::test]
@@ -308,7 +342,9 @@ async fn dead_letter_writes_use_the_acls_of_the_user_who_set_the_dead_letter_top
 
     grant(allow_alice_acl(Operation::Read, ResourceType::Topic, "t")).await;
     produce_and_reject(&root, 2).await;
-    assert_eq!(consume_values(&root, "dlq.t", 1).await, [2]);
+    let mut values = consume_values(&root, "dlq.t", 2).await;
+    values.sort_unstable();
+    assert_eq!(values, [1, 2], "the denied record should have waited");
 
     admin
         .delete_acls(&AclFilter::MATCH_ALL)
@@ -323,6 +359,6 @@ async fn dead_letter_writes_use_the_acls_of_the_user_who_set_the_dead_letter_top
         root.offset_range("dlq.t", 0, Isolation::ReadUncommitted)
             .await
             .expect("the offsets should be listed"),
-        (0, 1)
+        (0, 2)
     );
 }
