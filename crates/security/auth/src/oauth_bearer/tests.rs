@@ -190,3 +190,14 @@ fn oauthbearer_client_message_with_sasl_extensions_is_parsed() {
         assert!(parse_message(invalid).is_none(), "{invalid:?}");
     }
 }
+
+/// Such messages overflow the stack of a parser that recurses for each character or extension.
+#[test]
+fn oauthbearer_client_message_with_long_fields_is_parsed() {
+    let user = "b".repeat(100_000);
+    let extensions = "trace=1\x01".repeat(20_000);
+    let text = format!("n,a={user},\x01{extensions}auth=Bearer a.b.c\x01\x01");
+
+    let message = parse_message(text.as_bytes()).expect("the message should parse");
+    assert_eq!((message.authorization_id, message.token), (&*user, "a.b.c"));
+}

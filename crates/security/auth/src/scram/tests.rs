@@ -218,3 +218,16 @@ fn malformed_client_first_message_is_rejected() {
         );
     }
 }
+
+/// Such messages overflow the stack of a parser that recurses for each character or extension.
+#[test]
+fn scram_client_message_with_long_fields_is_parsed() {
+    let escaped = "a=2C".repeat(20_000);
+    let extensions = ",trace=1".repeat(20_000);
+    let text = format!("n,a={escaped},n={escaped},r=mine{extensions},tokenauth=true");
+
+    let first = ClientFirstMessage::parse(text.as_bytes()).expect("the message should parse");
+    assert_eq!(first.user, "a,".repeat(20_000));
+    assert_eq!(first.authorization_id, first.user);
+    assert!(first.is_token);
+}

@@ -577,3 +577,53 @@ async fn streams_group_cannot_create_a_topic_that_stops_backups() {
     })
     .await;
 }
+
+/// Returns why a node with a SASL listener and these `configs` refuses to start.
+fn sasl_config_error(configs: &str) -> String {
+    let properties = config::Properties::parse(&format!(
+        "process.roles=broker,controller\nnode.id=1\nlog.dirs=/d\nlisteners=SASL_PLAINTEXT://localhost:9092\n\
+         inter.broker.listener.name=SASL_PLAINTEXT\n{configs}"
+    ));
+
+    match config::NodeConfig::from_properties(&properties) {
+        Ok(loaded) => {
+            apis::authentication::Authentication::new(&std::sync::Arc::new(loaded.config))
+                .expect_err("the settings should be refused")
+                .to_string()
+        }
+        Err(errors) => format!("{errors:?}"),
+    }
+}
+
+/// Kafka accepts unsigned tokens with either of these configurations.
+#[test]
+fn oauthbearer_has_no_unsecured_mode() {
+    let enabled = "sasl.enabled.mechanisms=OAUTHBEARER\n\
+        sasl.oauthbearer.expected.audience=a\nsasl.oauthbearer.expected.issuer=i";
+    let error = sasl_config_error(enabled);
+    assert!(error.contains("signing keys"), "{error}");
+
+    let error = sasl_config_error(&format!(
+        "{enabled}\nlistener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class=\
+         org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
+    ));
+    assert!(error.contains("cannot load Java classes"), "{error}");
+}
+
+#[test]
+fn error_about_a_malformed_jaas_config_omits_its_passwords() {
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    for malformed in [
+        "user_a=\"hunter2\"".to_owned(),
+        format!("{module} hunter2;"),
+        format!("{module} required hunter2;"),
+        format!("{module} required user_a=\"hunter2;"),
+        format!("{module} required user_a=\"hunter2\""),
+    ] {
+        let error = sasl_config_error(&format!(
+            "sasl.enabled.mechanisms=PLAIN\nlistener.name.sasl_plaintext.plain.sasl.jaas.config={malformed}"
+        ));
+        assert!(error.contains("sasl.jaas.config"), "{error}");
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
