@@ -12,6 +12,7 @@ mod damage;
 mod disk_space;
 mod durability;
 mod fetch_progress;
+mod first_batches;
 mod flush_policy;
 mod follower;
 mod future_log;
@@ -222,6 +223,10 @@ struct RareState {
     rollback_offset: Option<(Offset, bool)>,
     /// The end offsets of the remote segments that overlap or just precede the local log, in order.
     remote_segment_ends: Vec<Offset>,
+    /// A follower's log end offset when its topic was switched to `fsync`, until the records below it are on disk.
+    page_cache_end: Option<Offset>,
+    /// The batches of unknown producers that this leader has refused once.
+    first_batches: Option<Box<first_batches::FirstBatches>>,
 }
 
 impl RareState {
@@ -233,6 +238,8 @@ impl RareState {
             listener,
             rollback_offset,
             remote_segment_ends,
+            page_cache_end,
+            first_batches,
         } = self;
         fetch_progress.is_none()
             && damage.is_none()
@@ -240,6 +247,8 @@ impl RareState {
             && listener.is_none()
             && rollback_offset.is_none()
             && remote_segment_ends.is_empty()
+            && page_cache_end.is_none()
+            && first_batches.is_none()
     }
 }
 
@@ -721,9 +730,13 @@ impl Partition {
             return self.mark_offline(&error);
         }
 
+        let was_page_cache = !state.replica.requires_fsync();
         let has_high_watermark_advanced = state
             .replica
             .reconfigure(requires_fsync, config.min_insync_replicas);
+        if was_page_cache && state.replica.has_unsynced_records() && !state.replica.is_leader() {
+            state.rare_mut().page_cache_end = Some(state.log.log_end());
+        }
 
         if config.remote_log.is_some() && !self.is_tiered() {
             // Checkpoint the log start offset when tiering is enabled. After a crash, a tiered log trusts the

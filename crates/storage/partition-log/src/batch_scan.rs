@@ -44,13 +44,29 @@ impl From<BatchError> for InvalidBatchReason {
 }
 
 /// Read buffer over the part of a file that is being scanned.
-#[derive(Default)]
 pub(crate) struct ScanBuffer {
     bytes: Vec<u8>,
     start: u64,
+    /// The number of bytes to read at a time.
+    window_bytes: usize,
+}
+
+impl Default for ScanBuffer {
+    fn default() -> Self {
+        Self::for_range(WINDOW_BYTES)
+    }
 }
 
 impl ScanBuffer {
+    /// Returns a buffer for a scan that needs only about `len` bytes of its file.
+    pub(crate) fn for_range(len: usize) -> Self {
+        Self {
+            bytes: Vec::new(),
+            start: 0,
+            window_bytes: len.min(WINDOW_BYTES),
+        }
+    }
+
     /// Returns at least `len` bytes starting at `position`, or fewer if the file ends first. `left` is the number of
     /// bytes that the caller expects between `position` and the end of the file.
     pub(crate) fn read_at(
@@ -64,7 +80,7 @@ impl ScanBuffer {
             return Ok(&self.bytes[skipped..]);
         }
 
-        self.bytes.resize(left.min(len.max(WINDOW_BYTES)), 0);
+        self.bytes.resize(left.min(len.max(self.window_bytes)), 0);
         self.start = position;
 
         match file.read_at(&mut self.bytes, position) {

@@ -794,7 +794,7 @@ impl SourceBatches<'_> {
         // The offsets decide which value of a key is the latest.
         let header = &batch.header;
         if header.base_offset < self.offsets.start || header.next_offset() > self.offsets.end {
-            return Err(ReadError::corrupt_base_offset());
+            return Err(ReadError::misplaced_batch());
         }
         self.offsets.start = header.next_offset();
 

@@ -1,5 +1,7 @@
 //! A log directory: its lock, identity, checkpoints, clean shutdown marker and partitions.
 
+mod log_start_offsets;
+
 use crate::checkpoint::{OffsetCheckpoint, checkpoint_name};
 use crate::checkpoint_delta::apply_delta;
 use crate::disk::{Disk, DiskLock};
@@ -305,8 +307,7 @@ impl LogDirState {
             apply_delta(&mut high_watermarks, &delta);
         }
 
-        // Discarding the log start offsets would bring deleted records back.
-        let log_start_offsets = loader.load(checkpoint_name::LOG_START)?;
+        let log_start_offsets = log_start_offsets::load(disk, dir)?;
 
         Ok(LogDirState {
             clean_shutdown,
@@ -542,7 +543,7 @@ impl LogDir {
     }
 
     /// Writes one of the offset checkpoints; see [`checkpoint_name`]. Writing the high watermarks also removes the
-    /// delta to the previous ones.
+    /// delta to the previous ones, and writing the log start offsets also updates their copy.
     ///
     /// # Errors
     ///
@@ -553,6 +554,9 @@ impl LogDir {
         offsets: &OffsetCheckpoint,
     ) -> Result<(), DiskError> {
         offsets.store(self.disk.as_ref(), &self.path.join(name))?;
+        if name == checkpoint_name::LOG_START {
+            return log_start_offsets::update_copy(self.disk.as_ref(), &self.path, offsets);
+        }
         if name != checkpoint_name::HIGH_WATERMARK {
             return Ok(());
         }

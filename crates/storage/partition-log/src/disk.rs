@@ -11,7 +11,7 @@ mod open_file;
 mod real;
 mod wrapper;
 pub use file::DiskFile;
-pub(crate) use open_file::{OffsetCheck, OwnedFile};
+pub(crate) use open_file::{ExpectedEpochs, OffsetCheck, OwnedFile, has_wrong_epoch};
 pub use open_file::{OpenFile, SegmentReader, TailCache};
 pub use real::{RealDisk, is_same_file_system, segments_open_max};
 pub use wrapper::{DiskFileWrapper, DiskWrapper};

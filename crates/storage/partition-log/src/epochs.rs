@@ -157,6 +157,14 @@ impl LeaderEpochs {
             .map(|entry| entry.epoch)
     }
 
+    /// Returns whether the latest epoch directly follows those of another cluster, as after a mirror's cutover.
+    #[must_use]
+    pub fn is_latest_first_of_its_cluster(&self) -> bool {
+        self.entries
+            .last()
+            .is_some_and(|latest| self.last_cluster_change(latest.start) == Some(latest.start))
+    }
+
     /// Returns the offset of the last change of cluster at or before `offset`. See [`LeaderEpoch::CLUSTER_GAP`]. If
     /// the epochs before the first entry have been deleted, they count as epoch 0.
     pub(crate) fn last_cluster_change(&self, offset: Offset) -> Option<Offset> {

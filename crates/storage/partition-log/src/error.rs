@@ -255,11 +255,11 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Returns the error for a batch whose offsets do not fit between those of its neighbors.
-    pub(crate) fn corrupt_base_offset() -> ReadError {
+    /// Returns the error for a batch whose offsets or leader epoch do not fit between those of its neighbors.
+    pub(crate) fn misplaced_batch() -> ReadError {
         ReadError::Corrupt(record::BatchError::Record {
             index: 0,
-            reason: "the batch's base offset does not fit between those of its neighbors",
+            reason: "the batch's base offset or leader epoch does not fit between those of its neighbors",
         })
     }
 }

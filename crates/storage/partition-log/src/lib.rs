@@ -35,6 +35,7 @@ mod producers;
 mod removal;
 mod segment;
 mod topic_id;
+mod txn_index_checksum;
 mod write_ahead;
 
 pub use bulk_sync::{BulkSync, ParallelRunner};

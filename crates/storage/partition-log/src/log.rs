@@ -27,6 +27,7 @@ mod read;
 mod recover;
 mod repair;
 mod retention;
+mod roll_markers;
 mod segment_list;
 mod swap;
 mod synced_offset;
@@ -677,6 +678,8 @@ impl Log {
 
         let disk = Arc::clone(&self.disk);
         let may_have_gaps = self.may_have_gap_before(base);
+        // Only a follower skips offsets here, which a roll marker would deny.
+        let needs_sync = may_have_gaps && base > self.log_end;
         let ActiveSegment {
             segment,
             partition_dir,
@@ -684,7 +687,7 @@ impl Log {
         let closed_base = segment.base;
 
         segment.finish_indexes(disk.as_ref(), partition_dir)?;
-        if may_have_gaps {
+        if needs_sync {
             // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
             // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
             let file = segment.file(disk.as_ref(), partition_dir)?;
@@ -692,11 +695,14 @@ impl Log {
                 .map_err(DiskError::lazy_context("sync", || {
                     partition_dir.segment_file_path(closed_base, "log")
                 }))?;
+            self.remove_roll_markers(closed_base..base)?;
+        } else if may_have_gaps {
+            self.create_roll_marker(closed_base)?;
         }
 
         self.store_producers(base)?;
         self.schedule_index_sync(closed_base);
-        self.extend_segment_list(may_have_gaps)?;
+        self.extend_segment_list(needs_sync)?;
 
         let segment = Segment::create(disk.as_ref(), &self.partition_dir, base)?;
         self.segments.push(segment);
@@ -725,9 +731,7 @@ impl Log {
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
         let file_path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
 
-        // No batch is left from which recovery could rebuild this snapshot.
-        let is_irreplaceable = offset == self.segments[0].base && !self.producers.is_empty();
-        if is_irreplaceable {
+        if self.is_snapshot_irreplaceable(offset) {
             return self.replace_producer_snapshot(offset);
         }
 
@@ -742,8 +746,31 @@ impl Log {
         Ok(())
     }
 
+    /// Returns whether no batch is left from which recovery could rebuild the producer snapshot at `offset`, or none
+    /// will be after the removal in progress.
+    fn is_snapshot_irreplaceable(&self, offset: Offset) -> bool {
+        let is_first = offset == self.segments[0].base
+            || self
+                .pending_list_change()
+                .is_some_and(|change| change.removed.end == offset);
+
+        is_first && !self.producers.is_empty()
+    }
+
     /// Writes the producer snapshot at `offset` so that a crash leaves either its old or its new contents.
     fn replace_producer_snapshot(&mut self, offset: Offset) -> Result<(), DiskError> {
+        let Some(snapshot) = self.changed_producer_snapshot(offset)? else {
+            return Ok(());
+        };
+
+        let path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
+        self.disk
+            .replace_atomically(&path, &snapshot)
+            .map_err(DiskError::context("write", &path))
+    }
+
+    /// Returns the producer snapshot, unless the file at `offset` has it already. The next flush then syncs that file.
+    fn changed_producer_snapshot(&mut self, offset: Offset) -> Result<Option<Vec<u8>>, DiskError> {
         let path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
         let snapshot = self.producers.to_snapshot();
         let stored = self
@@ -754,12 +781,9 @@ impl Log {
         // This is the usual case. It needs no syncs of its own, which would slow down a shutdown with many logs.
         if stored.as_ref() == Some(&snapshot) {
             self.schedule_sync(offset, SNAPSHOT);
-            return Ok(());
+            return Ok(None);
         }
-
-        self.disk
-            .replace_atomically(&path, &snapshot)
-            .map_err(DiskError::context("write", &path))
+        Ok(Some(snapshot))
     }
 
     /// Stops tracking completed transactions whose marker is below the new high watermark, and records that the log

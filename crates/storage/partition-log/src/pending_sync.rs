@@ -171,4 +171,6 @@ pub struct PendingLogFlush {
     pub truncation_count: u64,
     /// Whether a new leader epoch checkpoint is waiting to be renamed into place.
     pub has_pending_rename: bool,
+    /// Whether a new producer snapshot is waiting to be renamed into place.
+    pub has_staged_snapshot: bool,
 }

@@ -12,6 +12,7 @@ use crate::disk::{Disk, OpenMode, OwnedFile};
 use crate::error::{DiskError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::partition_dir::PartitionDirPath;
+use crate::txn_index_checksum::TxnIndexChecksum;
 use record::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -94,7 +95,8 @@ pub(crate) struct Segment {
     write_failure: Option<Box<DiskError>>,
     pub(crate) offsets: SparseIndex<OffsetEntry>,
     pub(crate) time_index: SparseIndex<TimeEntry>,
-    bytes_since_index_entry: u64,
+    /// A segment is smaller than 2 GiB, so 32 bits suffice.
+    bytes_since_index_entry: u32,
     /// For a segment that was loaded from disk, this is `None` until it has been computed.
     max_timestamp: Option<MaxTimestamp>,
     /// Max timestamp of the first batch, from which the segment's age is measured.
@@ -109,8 +111,8 @@ pub(crate) struct Segment {
     first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
-    /// See [`Segment::txn_index_bytes`]. An index is smaller than its segment, so 32 bits suffice.
-    txn_index_bytes: u32,
+    /// What the `.txnindex` file must contain.
+    pub(crate) txn_index: TxnIndexChecksum,
     /// Whether the `.index` and `.timeindex` files have been created.
     has_index_files: bool,
     /// Whether this is an empty placeholder for a closed segment whose file has vanished.
@@ -224,7 +226,7 @@ impl Segment {
             first_append_position: NO_APPEND,
             first_dirty_position: None,
             is_unflushed: false,
-            txn_index_bytes: 0,
+            txn_index: TxnIndexChecksum::default(),
             has_index_files: true,
             is_missing: false,
         }
@@ -240,17 +242,7 @@ impl Segment {
 
     /// Returns whether a `.txnindex` file must exist. Most logs have no transactions, so their fetches skip the lookup.
     pub(crate) fn has_aborted(&self) -> bool {
-        self.txn_index_bytes > 0
-    }
-
-    /// Returns the size that the `.txnindex` file must have, or 0 if none is needed.
-    pub(crate) fn txn_index_bytes(&self) -> u64 {
-        self.txn_index_bytes.into()
-    }
-
-    /// Records that the `.txnindex` file now has `bytes`.
-    pub(crate) fn on_txn_index_resized(&mut self, bytes: u64) {
-        self.txn_index_bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.txn_index.bytes > 0
     }
 
     /// Appends a batch.
@@ -318,7 +310,7 @@ impl Segment {
             self.max_timestamp = Some(MaxTimestamp::of_batch(header));
         }
 
-        if self.bytes_since_index_entry > index_interval {
+        if u64::from(self.bytes_since_index_entry) > index_interval {
             let entry = OffsetEntry {
                 relative_offset: self.relative_offset(header.last_offset()),
                 position: i32::try_from(position).expect("a segment should be smaller than 2 GiB"),
@@ -329,7 +321,9 @@ impl Segment {
             self.bytes_since_index_entry = 0;
         }
 
-        self.bytes_since_index_entry += header.size as u64;
+        self.set_bytes_since_index_entry(
+            u64::from(self.bytes_since_index_entry) + header.size as u64,
+        );
         Ok(())
     }
 
@@ -574,7 +568,7 @@ impl Segment {
         if order.is_in_order {
             Ok(())
         } else {
-            Err(ReadError::corrupt_base_offset())
+            Err(ReadError::misplaced_batch())
         }
     }
 
@@ -851,13 +845,17 @@ impl Segment {
         max_timestamp: MaxTimestamp,
     ) {
         self.max_timestamp = Some(max_timestamp);
-        self.bytes_since_index_entry = header.size as u64;
+        self.set_bytes_since_index_entry(header.size as u64);
     }
 
     /// Recomputes how many bytes were appended after the last offset index entry. After a clean restart, appends need
     /// this count to decide when to add the next entry.
     pub(crate) fn restore_bytes_since_index(&mut self) {
-        self.bytes_since_index_entry = self.size.saturating_sub(self.last_indexed_position());
+        self.set_bytes_since_index_entry(self.size.saturating_sub(self.last_indexed_position()));
+    }
+
+    fn set_bytes_since_index_entry(&mut self, bytes: u64) {
+        self.bytes_since_index_entry = u32::try_from(bytes).unwrap_or(u32::MAX);
     }
 
     /// Truncates the segment to `size` bytes, which must be a batch boundary, and removes the later index entries.

@@ -340,6 +340,9 @@ impl Partition {
             state.replica.check_min_isr()?;
         }
         check_fits_in_segment(batch, config.segment_bytes)?;
+        if acks == ACKS_ALL && requester == CommitRequester::Caller {
+            self.check_first_batch(&mut state, batch.header())?;
+        }
 
         // Request the check before writing, so that it also reveals a write that hangs on the disk.
         self.request_isr_check(&mut state);

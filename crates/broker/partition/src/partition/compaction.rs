@@ -155,21 +155,38 @@ impl Partition {
             return Ok(None);
         }
 
+        // The segments that retention is deleting would make the plan stale.
+        if state.log.is_removing_segments() {
+            return state.log.discard_cleaned(segment).map(|()| None);
+        }
+
         let removal_bound = state.tombstone_removal_bound();
         let unlisting = state.log.prepare_swap(plan, &segment, removal_bound)?;
-        if !state.sync_without_lock(unlisting.as_deref())? {
+        if !state.sync_unlisting(unlisting.as_deref())? {
+            if state.is_online() {
+                state.log.discard_cleaned(segment)?;
+            }
             return Ok(None);
         }
 
         // A replica may have been added while the lock was released.
         let removal_bound = state.tombstone_removal_bound();
-        let swapped = state.log.swap_in_cleaned(plan, segment, removal_bound);
+        let Some(old_files) = state.log.swap_in_cleaned(plan, segment, removal_bound)? else {
+            return Ok(None);
+        };
+
+        // The swap must be durable before the cleaner checkpoint says that these records are compacted.
+        if let Some(unlisting) = unlisting
+            && state.sync_without_lock(|| unlisting.sync_names())?
+        {
+            state.log.finish_swap(unlisting)?;
+        }
 
         // Followers must learn the new tombstone removal offset.
         let followers = state.take_follower_waiters();
         drop(state);
         wake_all(followers);
-        swapped
+        Ok(Some(old_files))
     }
 
     /// Records that executing `plan` has compacted the log below `offset`, unless the log was truncated meanwhile.

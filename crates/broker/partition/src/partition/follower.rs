@@ -29,7 +29,7 @@ pub struct FetchPosition {
 impl Partition {
     /// Returns this replica's fetch position, if it is a follower.
     pub fn fetch_position(&self) -> Option<FetchPosition> {
-        let state = self.lock();
+        let mut state = self.lock();
         if state.replica.is_leader() || !state.is_online() {
             return None;
         }
@@ -43,7 +43,7 @@ impl Partition {
         };
 
         Some(FetchPosition {
-            next: state.replica.fetch_offset(),
+            next: state.fetch_offset(),
             log_end,
             last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
             leader_epoch: state.replica.leader_epoch(),
@@ -237,6 +237,7 @@ impl Partition {
         // A future log that has copied truncated records is stale. Clearing its end offset restarts the move.
         state.future_log_end.take_if(|copied| **copied > end);
         state.requested_log_start = state.requested_log_start.min(end);
+        state.forget_page_cache_end();
         update_replica(&mut state.replica, end);
 
         let woken = state.take_fetch_waiters();
@@ -247,6 +248,27 @@ impl Partition {
 }
 
 impl LockedPartitionState {
+    /// Returns the next offset to fetch. It does not move back when the topic is switched to `fsync`, or the leader
+    /// would send records that this log already has.
+    fn fetch_offset(&mut self) -> Offset {
+        let offset = self.replica.fetch_offset();
+        let Some(page_cache_end) = self.rare.as_ref().and_then(|rare| rare.page_cache_end) else {
+            return offset;
+        };
+
+        if self.replica.durable_end_offset() >= page_cache_end {
+            self.forget_page_cache_end();
+        }
+        offset.max(page_cache_end.min(self.log.log_end()))
+    }
+
+    fn forget_page_cache_end(&mut self) {
+        if let Some(rare) = &mut self.rare {
+            rare.page_cache_end = None;
+        }
+        self.rare.take_if(|rare| rare.is_empty());
+    }
+
     /// Appends the batches in `bytes`, which the leader of `epoch` has sent, up to the first invalid one. Returns what
     /// is wrong with that batch, if there is one.
     fn append_fetched(

@@ -21,11 +21,15 @@ impl LockedPartitionState {
 impl PartitionGuard<'_> {
     /// Deletes the segments that exceed the retention limits. Releases the lock while it waits for the disk.
     fn apply_retention(&mut self, wall: Timestamp) -> Result<Option<DelayedDeletion>, ReadError> {
+        if self.log.is_removing_segments() {
+            return Ok(None);
+        }
+
         let role = self.retention_role();
         let high_watermark = self.replica.high_watermark();
         let unlisting = self.log.prepare_retention(role, wall, high_watermark)?;
 
-        if !self.sync_without_lock(unlisting.as_deref())? {
+        if !self.sync_unlisting(unlisting.as_deref())? {
             return Ok(None);
         }
 
@@ -37,9 +41,14 @@ impl PartitionGuard<'_> {
 
     /// Deletes the segments below the log start offset. Releases the lock while it waits for the disk.
     fn drop_deleted(&mut self) -> Result<Option<DelayedDeletion>, DiskError> {
+        // The next checkpoint of the log start offsets tries again.
+        if self.log.is_removing_segments() {
+            return Ok(None);
+        }
+
         let unlisting = self.log.prepare_drop_deleted()?;
 
-        if !self.sync_without_lock(unlisting.as_deref())? {
+        if !self.sync_unlisting(unlisting.as_deref())? {
             return Ok(None);
         }
 
@@ -160,6 +169,7 @@ impl Partition {
             return None;
         }
         state.log.expire_producers(now);
+        state.expire_first_batches(now);
 
         let deletion = match state.apply_retention(wall) {
             Ok(deletion) => deletion?,

@@ -40,9 +40,8 @@ impl<'p> PartitionGuard<'p> {
         }
     }
 
-    /// Syncs `unlisting`, if there is one, and releases the lock meanwhile. Returns false if the log has been closed,
-    /// suspended, moved or taken offline in that time. Any other state may have changed too.
-    pub(super) fn sync_without_lock(
+    /// Syncs `unlisting`, if there is one, and releases the lock meanwhile. Returns whether its removal can proceed.
+    pub(super) fn sync_unlisting(
         &mut self,
         unlisting: Option<&Unlisting>,
     ) -> Result<bool, DiskError> {
@@ -50,8 +49,18 @@ impl<'p> PartitionGuard<'p> {
             return Ok(true);
         };
 
+        let is_online = self.sync_without_lock(|| unlisting.sync())?;
+        Ok(is_online && self.log.is_prepared_by(unlisting))
+    }
+
+    /// Releases the lock while `sync` runs. Returns false if the log has been closed, suspended, moved or taken offline
+    /// in that time. Any other state may have changed too.
+    pub(super) fn sync_without_lock(
+        &mut self,
+        sync: impl FnOnce() -> Result<(), DiskError>,
+    ) -> Result<bool, DiskError> {
         let dir = self.partition.log_dir_index();
-        let synced = MutexGuard::unlocked(&mut self.state, || unlisting.sync());
+        let synced = MutexGuard::unlocked(&mut self.state, sync);
 
         // An error would concern a disk that the log no longer uses.
         if self.partition.log_dir_index() != dir {

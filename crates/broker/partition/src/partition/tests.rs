@@ -1,7 +1,9 @@
 mod background_syncs;
 mod base_offsets;
 mod commit_batching;
+mod durability_switch;
 mod fetch_watches;
+mod first_batches;
 mod mirrored;
 mod missing_segments;
 mod replica_cleanup;

@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tail::{Tail, TailBatch, TailWrite};
 use types::Offset;
 
-pub(crate) use offset_check::OffsetCheck;
+pub(crate) use offset_check::{ExpectedEpochs, OffsetCheck, has_wrong_epoch};
 pub use tail::TailCache;
 
 /// A shared segment file, which may have been closed.
@@ -40,7 +40,7 @@ pub struct OpenFile {
     failed_read_position: AtomicU64,
     /// The number of truncations since the file was opened. Each one invalidates the readers.
     truncation_count: AtomicU32,
-    /// Whether a reader has found a wrong base offset.
+    /// Whether a reader has found a wrong base offset or leader epoch.
     has_misplaced_batch: AtomicBool,
 }
 
@@ -358,7 +358,7 @@ pub struct SegmentReader {
 }
 
 /// A check that advances as its range is read.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 enum PendingCheck {
     Running(OffsetCheck),
     /// A batch is misplaced, or the headers could not be read.
@@ -426,7 +426,7 @@ impl SegmentReader {
         self.pending_check = Some(Mutex::new(PendingCheck::Running(check)));
     }
 
-    /// Returns whether a deferred check has found a wrong base offset in this file.
+    /// Returns whether a deferred check has found a wrong base offset or leader epoch in this file.
     pub(crate) fn has_misplaced_batch(&self) -> bool {
         self.file.has_misplaced_batch.load(Ordering::Relaxed)
     }
@@ -436,7 +436,8 @@ impl SegmentReader {
     ///
     /// # Errors
     ///
-    /// Fails if a base offset is wrong or a header cannot be read. Every later use of this reader then fails too.
+    /// Fails if a base offset or leader epoch is wrong, or a header cannot be read. Every later use of this reader then
+    /// fails too.
     pub fn check_offsets(&self, until: u64) -> io::Result<()> {
         let Some(pending) = &self.pending_check else {
             return Ok(());
@@ -455,7 +456,8 @@ impl SegmentReader {
             self.file.has_misplaced_batch.store(true, Ordering::Relaxed);
         }
 
-        let reason = "a batch has a wrong base offset, or its header cannot be read";
+        let reason =
+            "a batch has a wrong base offset or leader epoch, or its header cannot be read";
         Err(io::Error::new(io::ErrorKind::InvalidData, reason))
     }
 
@@ -484,7 +486,12 @@ impl Clone for SegmentReader {
         self.file.lock_state().reader_count += 1;
 
         let copy = |pending: &Mutex<PendingCheck>| {
-            Mutex::new(*pending.lock().unwrap_or_else(PoisonError::into_inner))
+            Mutex::new(
+                pending
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .clone(),
+            )
         };
         SegmentReader {
             file: Arc::clone(&self.file),

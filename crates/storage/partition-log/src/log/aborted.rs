@@ -5,7 +5,7 @@ use crate::TxnEntry;
 use crate::disk::OpenMode;
 use crate::error::DiskError;
 use crate::segment::Segment;
-use std::io::ErrorKind;
+use crate::txn_index_checksum::TxnIndexChecksum;
 use std::ops::Range;
 use types::Offset;
 
@@ -15,7 +15,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error, or if an index has vanished or shrunk.
+    /// Fails on a disk error, or if an index has vanished or is corrupt.
     pub fn aborted_transactions(
         &mut self,
         from: Offset,
@@ -42,8 +42,8 @@ impl Log {
         Ok(overlapping)
     }
 
-    /// Returns the contents of a segment's transaction index. Fails with `NotFound` if the file has lost entries, which
-    /// reopening the log restores.
+    /// Returns the contents of a segment's transaction index. Fails with `NotFound` if entries are missing or corrupt,
+    /// which reopening the log repairs.
     pub(super) fn read_txn_index_file(&self, segment: &Segment) -> Result<Vec<u8>, DiskError> {
         if !segment.has_aborted() {
             return Ok(Vec::new());
@@ -57,13 +57,9 @@ impl Log {
             .read(&path)
             .map_err(DiskError::context("read", &path))?;
 
-        match contents {
-            Some(bytes) if bytes.len() as u64 >= segment.txn_index_bytes() => Ok(bytes),
-            Some(_) | None => {
-                let error = std::io::Error::new(ErrorKind::NotFound, "entries are missing");
-                Err(DiskError::context("read", &path)(error))
-            }
-        }
+        let contents = contents.unwrap_or_default();
+        segment.txn_index.verify(&contents, &path)?;
+        Ok(contents)
     }
 
     /// Appends an aborted transaction to the index of the segment that contains its marker.
@@ -86,9 +82,9 @@ impl Log {
         file.write_all_at(&[&bytes], end)
             .map_err(DiskError::context("append to", &file_path))?;
 
-        // Not the file's length, which would hide that the file has lost its earlier entries.
+        // Not computed from the file, which would hide damage to its earlier entries.
         let segment = &mut self.segments[segment_index];
-        segment.on_txn_index_resized(segment.txn_index_bytes() + bytes.len() as u64);
+        segment.txn_index = segment.txn_index.with_entry(bytes);
         self.schedule_sync(self.segments[segment_index].base, "txnindex");
         Ok(())
     }
@@ -101,7 +97,7 @@ impl Log {
     ) -> Result<(), DiskError> {
         let path = self.segment_path(segment_index, "txnindex");
         if entries.is_empty() {
-            self.segments[segment_index].on_txn_index_resized(0);
+            self.segments[segment_index].txn_index = TxnIndexChecksum::default();
             return self.remove_file_if_exists(&path);
         }
 
@@ -114,7 +110,7 @@ impl Log {
             .replace_atomically(&path, &bytes)
             .map_err(DiskError::context("write", &path))?;
 
-        self.segments[segment_index].on_txn_index_resized(bytes.len() as u64);
+        self.segments[segment_index].txn_index = TxnIndexChecksum::of(&bytes);
         Ok(())
     }
 
@@ -125,26 +121,21 @@ impl Log {
         segment_index: usize,
         end: Offset,
     ) -> Result<(), DiskError> {
-        if !self.segments[segment_index].has_aborted() {
-            return Ok(());
-        }
-
-        let path = self.segment_path(segment_index, "txnindex");
-        let contents = self
-            .disk
-            .read(&path)
-            .map_err(DiskError::context("read", &path))?;
-        let Some(bytes) = contents else {
-            return Ok(());
+        let bytes = match self.read_txn_index_file(&self.segments[segment_index]) {
+            Ok(bytes) => bytes,
+            // A new checksum would hide the damage. With the old one, the next read has the index rebuilt.
+            Err(error) if error.is_not_found() => return Ok(()),
+            Err(error) => return Err(error),
         };
 
         let base = self.segments[segment_index].base;
         let retained_len = count_valid_entries(&bytes, base..end) * TxnEntry::SIZE;
-        self.segments[segment_index].on_txn_index_resized(retained_len as u64);
+        self.segments[segment_index].txn_index = TxnIndexChecksum::of(&bytes[..retained_len]);
         if retained_len == bytes.len() {
             return Ok(());
         }
 
+        let path = self.segment_path(segment_index, "txnindex");
         let file = self
             .disk
             .open(&path, OpenMode::Write)

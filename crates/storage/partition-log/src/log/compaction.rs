@@ -2,9 +2,10 @@
 //! is in [`crate::cleaner`].
 //!
 //! Files are renamed in an order that both the `swap` module and Apache Kafka can recover from. After a crash at any
-//! step, the log contains either the old segments or their replacement.
+//! step, the log contains either the old segments or their replacement. No sync separates the steps, because the
+//! changes of one directory become durable in order.
 
-use super::list_change::{ListChange, Unlisting};
+use super::list_change::{ListChange, StagedFile, Unlisting};
 use super::{Log, SWAP_SUFFIX};
 use crate::cleaner::{
     CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES,
@@ -16,6 +17,7 @@ use crate::index::{IndexEntry, SparseIndex};
 use crate::producers::SNAPSHOT;
 use crate::removal::RemovalReason;
 use crate::segment::Segment;
+use crate::txn_index_checksum::TxnIndexChecksum;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -271,6 +273,9 @@ impl Log {
     /// the current `removal_bound` protects. The cleaner checkpoint is written after all segments of a compaction are
     /// swapped in.
     ///
+    /// After [`Log::prepare_swap`], this needs no sync. The caller must then call [`Unlisting::sync_names`] and
+    /// [`Log::finish_swap`].
+    ///
     /// # Errors
     ///
     /// Fails on a disk error, which takes the log offline.
@@ -299,10 +304,25 @@ impl Log {
             return Ok(None);
         };
 
-        self.start_unlisting(ListChange {
+        let change = ListChange {
             removed: new.base..self.segments[replaced.end].base,
             replacement: Some(new.base),
-        })
+        };
+        let staged = (new.removal_end > self.tombstone_removal_offset)
+            .then_some(StagedFile::TombstoneRemovalOffset(new.removal_end));
+
+        self.start_unlisting(change, staged, Vec::new())
+    }
+
+    /// Lists the size of a segment whose swap is now durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn finish_swap(&mut self, unlisting: Arc<Unlisting>) -> Result<(), DiskError> {
+        drop(unlisting);
+
+        self.refresh_segment_list()
     }
 
     /// Returns the indexes of the segments that `new` replaces, or `None` if it must be discarded.
@@ -348,10 +368,18 @@ impl Log {
             return Ok(None);
         };
 
+        let unlisting = self
+            .durable_unlisting()
+            .filter(|unlisting| unlisting.change.replacement == Some(new.base));
+
         // The offset must be durable before any tombstone is removed. It tells which replicas are too far
         // behind to continue from this log.
+        if let Some(unlisting) = &unlisting {
+            self.install_staged_file(unlisting)?;
+        }
         self.raise_tombstone_removal_offset(new.removal_end)?;
         self.begin_removal(replaced.clone(), Some(new.base), RemovalReason::Compaction)?;
+        self.remove_roll_markers(new.base..new.end)?;
 
         // Once this rename is durable, recovery completes the swap.
         self.change_suffixes(
@@ -360,23 +388,26 @@ impl Log {
             CLEANED_SUFFIX,
             SWAP_SUFFIX,
         )?;
-        self.sync_dir()?;
 
         let mut old: Vec<Segment> = self.segments.drain(replaced.clone()).collect();
         let files = ReleasedFiles(old.iter_mut().filter_map(Segment::take_file).collect());
         let paths = self.rename_replaced_segments(&old, new.base)?;
-        if old.len() > 1 {
-            // Sync the directory before giving the new segment its final name, so that the old segments cannot reappear
-            // next to it after a crash.
-            self.sync_dir()?;
-        }
 
         self.remove_swap_suffixes(new)?;
         self.forget_unsynced_files_replaced_by(new);
 
         let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(replaced.start, segment);
-        self.refresh_segment_list()?;
+
+        // While a crash can bring back the old segment with that base offset, the list must not have the new size.
+        match &unlisting {
+            Some(unlisting) => self.unlisting = Arc::downgrade(unlisting),
+            None => {
+                self.sync_dir()?;
+                self.refresh_segment_list()?;
+            }
+        }
+
         self.refresh_txn_index_list()?;
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
@@ -422,20 +453,17 @@ impl Log {
 
     /// Gives the files of the new segment their final names.
     fn remove_swap_suffixes(&self, new: CleanedSegment) -> Result<(), DiskError> {
-        let (log_suffix, index_suffixes) = SEGMENT_FILE_SUFFIXES.split_at(1);
-
-        // Remove the `.swap` suffix from the log file first and from the index files second. In the opposite order,
-        // crash recovery would mistake a renamed index for that of an old segment and delete it. The loss of a
-        // transaction index alone goes unnoticed, so if the segment has one, sync the directory between the two
-        // steps.
-        self.change_suffixes(new.base, log_suffix, SWAP_SUFFIX, "")?;
-        if new.has_aborted {
-            self.sync_dir()?;
-        }
-        self.change_suffixes(new.base, index_suffixes, SWAP_SUFFIX, "")
+        // The log file comes first. Otherwise crash recovery would mistake a renamed index for that of an old segment,
+        // and delete it.
+        self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES, SWAP_SUFFIX, "")
     }
 
-    fn discard_cleaned(&self, new: CleanedSegment) -> Result<(), DiskError> {
+    /// Removes the files of a compacted segment that is not swapped in.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn discard_cleaned(&self, new: CleanedSegment) -> Result<(), DiskError> {
         for suffix in SEGMENT_FILE_SUFFIXES {
             self.remove_file_if_exists(&self.temp_file_path(new.base, suffix, CLEANED_SUFFIX))?;
         }
@@ -474,8 +502,12 @@ impl Log {
         let mut segment = Segment::from_dir_listing(new.base, new.size);
         if new.has_aborted {
             let path = self.partition_dir.segment_file_path(new.base, "txnindex");
-            let len = self.disk.file_len(&path);
-            segment.on_txn_index_resized(len.map_err(DiskError::context("measure", &path))?);
+            let contents = self
+                .disk
+                .read(&path)
+                .and_then(|contents| contents.ok_or_else(|| ErrorKind::NotFound.into()))
+                .map_err(DiskError::context("read", &path))?;
+            segment.txn_index = TxnIndexChecksum::of(&contents);
         }
         segment.offsets = self.load_cleaned_index(new.base, "index")?;
         segment.time_index = self.load_cleaned_index(new.base, "timeindex")?;

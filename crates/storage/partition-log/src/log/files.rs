@@ -6,7 +6,8 @@ use crate::error::{DiskError, LogError};
 use crate::file_names::{parse_file_name, segment_file_path};
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
-use std::collections::BTreeMap;
+use crate::txn_index_checksum::TxnIndexChecksum;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use types::Offset;
 
@@ -22,6 +23,22 @@ const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
 /// The suffix of an empty file that exists while the indexes of a segment's flushed records are being rebuilt.
 pub(super) const INDEX_REBUILD_MARKER: &str = "index.rebuild.tmp";
 
+/// The parts of a roll marker's name around the base offset. Kafka removes the file because of its suffix, before it
+/// can compact the segment.
+const ROLL_MARKER_AFFIXES: (&str, &str) = (".thalweg-unsynced-", ".deleted");
+
+/// Returns the name of the roll marker of the segment with base offset `base`. See the `roll_markers` module.
+pub(super) fn roll_marker_name(base: Offset) -> String {
+    let (prefix, suffix) = ROLL_MARKER_AFFIXES;
+    format!("{prefix}{:020}{suffix}", base.0)
+}
+
+fn parse_roll_marker_name(name: &str) -> Option<Offset> {
+    let (prefix, suffix) = ROLL_MARKER_AFFIXES;
+    let digits = name.strip_prefix(prefix)?.strip_suffix(suffix)?;
+    digits.parse().ok().map(Offset)
+}
+
 /// Returns whether opening the log removes this file. While a node runs, the cleaner or a delayed deletion can remove
 /// such a file at any time, without the log's lock.
 pub(super) fn is_temporary_file(name: &str) -> bool {
@@ -34,6 +51,8 @@ pub(super) fn is_temporary_file(name: &str) -> bool {
 pub(super) struct SegmentFileListing {
     pub(super) logs: BTreeMap<Offset, u64>,
     pub(super) other_file_sizes: BTreeMap<(Offset, String), u64>,
+    /// The base offsets in the names of the roll markers.
+    pub(super) roll_markers: BTreeSet<Offset>,
     pub(super) has_epochs: bool,
     pub(super) has_removal_offset: bool,
     pub(super) has_segment_list: bool,
@@ -41,13 +60,17 @@ pub(super) struct SegmentFileListing {
 }
 
 impl SegmentFileListing {
-    /// Returns a [`Segment`] for each log file in the listing. The segments' indexes are not loaded yet.
-    pub(super) fn segments(&self) -> Vec<Segment> {
+    /// Returns a [`Segment`] for each log file in the listing, with its entry in `txn_indexes`. The segments' indexes
+    /// are not loaded yet.
+    pub(super) fn segments(
+        &self,
+        txn_indexes: &BTreeMap<Offset, TxnIndexChecksum>,
+    ) -> Vec<Segment> {
         let mut segments = Vec::with_capacity(self.logs.len());
 
         for (base, size) in &self.logs {
             let mut segment = Segment::from_dir_listing(*base, *size);
-            segment.on_txn_index_resized(self.file_size(*base, "txnindex").unwrap_or(0));
+            segment.txn_index = txn_indexes.get(base).copied().unwrap_or_default();
             segments.push(segment);
         }
 
@@ -176,6 +199,11 @@ pub(super) fn clean_up_and_list_files(
             continue;
         }
 
+        if let Some(base) = parse_roll_marker_name(&name) {
+            files.roll_markers.insert(base);
+            continue;
+        }
+
         // Repeat an interrupted rebuild by removing the offset index, which sorts before the marker.
         if let Some((base, INDEX_REBUILD_MARKER)) = parse_file_name(&name) {
             files.remove_offset_index(disk, dir, base)?;
@@ -188,6 +216,17 @@ pub(super) fn clean_up_and_list_files(
         } else {
             files.add_file(disk, dir, &name)?;
         }
+    }
+
+    // The marker of a removed segment must not apply to a later one with the same base offset.
+    let logs = &files.logs;
+    for base in files
+        .roll_markers
+        .extract_if(.., |base| !logs.contains_key(base))
+    {
+        let file = dir.join(roll_marker_name(base));
+        disk.remove_file_if_exists(&file)
+            .map_err(DiskError::context("remove", &file))?;
     }
 
     Ok(files)

@@ -10,6 +10,7 @@ use super::synced_offset::MAX_DEFERRED_FLUSHES;
 use super::{ActiveSegment, Log};
 use crate::bulk_sync::BulkSync;
 use crate::commit::{flush_files, flush_names};
+use crate::disk::OpenMode;
 use crate::error::DiskError;
 use crate::file_names::parse_file_name;
 use crate::pending_sync::{
@@ -23,6 +24,8 @@ use types::{Offset, Uuid};
 
 /// The number of most recent producer snapshots that closing a log keeps.
 const RETAINED_SNAPSHOTS: usize = 2;
+/// The name of a producer snapshot that a flush renames into place once it is synced.
+const STAGED_SNAPSHOT_FILE: &str = "thalweg.snapshot.tmp";
 
 /// What happens to a log after a flush.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -140,11 +143,14 @@ impl Log {
         let keep_open = self.wal.is_none();
 
         // Appends go to the last segment, so no segment before a synced one has new data.
-        let first = self
+        let last_requested = self
             .segments
             .iter()
             .rposition(|segment| segment.is_sync_requested())
             .unwrap_or(0);
+        // A log that has just switched to `fsync` has flushed segments that no commit has covered. They may be under
+        // compaction, so the write-ahead file must not get a copy of them.
+        let first = last_requested.max(self.segment_index_for(self.recovery_point));
 
         let mut writes = Vec::new();
         for segment in &mut self.segments[first..] {
@@ -213,13 +219,15 @@ impl Log {
         }
 
         self.flush_active_segment(after)?;
-        self.store_producers(self.log_end)?;
+        let staged_snapshot = self.flush_producers()?;
         if after == AfterFlush::Closes {
             self.delete_old_snapshots()?;
         }
 
         let mut files = self.take_unflushed_files();
         files.extend(self.flush_txn_index_list()?);
+        let has_staged_snapshot = staged_snapshot.is_some();
+        files.extend(staged_snapshot);
 
         let has_pending_rename = std::mem::take(&mut self.epochs_dirty);
         if has_pending_rename {
@@ -241,7 +249,27 @@ impl Log {
             end_offset: self.log_end,
             truncation_count: self.truncation_count,
             has_pending_rename,
+            has_staged_snapshot,
         }))
+    }
+
+    /// Writes the producer snapshot at the log end offset. If a crash must not leave it incomplete, writes a temporary
+    /// file instead, and returns its path.
+    fn flush_producers(&mut self) -> Result<Option<PathBuf>, DiskError> {
+        if !self.is_snapshot_irreplaceable(self.log_end) {
+            self.store_producers(self.log_end)?;
+            return Ok(None);
+        }
+        let Some(snapshot) = self.changed_producer_snapshot(self.log_end)? else {
+            return Ok(None);
+        };
+
+        let path = self.partition_dir.join(STAGED_SNAPSHOT_FILE);
+        self.disk
+            .open(&path, OpenMode::Truncate)
+            .and_then(|file| file.write_all_at(&[&snapshot], 0))
+            .map_err(DiskError::context("write", &path))?;
+        Ok(Some(path))
     }
 
     /// Returns whether a flush has anything to do, and clears the flags that this flush will satisfy.
@@ -313,19 +341,30 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn rename_flushed_files(&mut self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        if !ticket.has_pending_rename {
+        if !ticket.has_pending_rename && !ticket.has_staged_snapshot {
             return Ok(());
         }
 
         if ticket.truncation_count != self.truncation_count {
-            // A truncation may have written a newer leader epoch checkpoint, or none at all. Leave it to the next
-            // flush.
-            self.epochs_dirty = true;
+            // A truncation may have written newer files, or none at all. Leave them to the next flush.
+            self.epochs_dirty |= ticket.has_pending_rename;
             self.require_flush();
             return Ok(());
         }
 
-        crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())
+        if ticket.has_staged_snapshot {
+            let staged = self.partition_dir.join(STAGED_SNAPSHOT_FILE);
+            let path = self
+                .partition_dir
+                .segment_file_path(ticket.end_offset, SNAPSHOT);
+            self.disk
+                .rename(&staged, &path)
+                .map_err(DiskError::context("rename", &staged))?;
+        }
+        if ticket.has_pending_rename {
+            crate::LeaderEpochs::rename_temp_file(self.disk.as_ref(), &self.partition_dir.path())?;
+        }
+        Ok(())
     }
 
     /// Advances the recovery point or the synced offset. Call this after the files and directories of `ticket` are
@@ -347,6 +386,7 @@ impl Log {
 
         self.recovery_point = self.recovery_point.max(ticket.end_offset);
 
+        self.remove_flushed_roll_markers(ticket.end_offset)?;
         self.replace_flushed_snapshot(ticket.end_offset)
     }
 

@@ -125,9 +125,9 @@ impl Log {
         list.check_sizes(disk.as_ref(), &options, &mut files)?;
 
         let txn_indexes = TxnIndexList::load(disk.as_ref(), &dir, &files)?;
-        txn_indexes.remove_incomplete_indexes(disk.as_ref(), &options, &mut files)?;
+        let checksums = txn_indexes.verify_indexes(disk.as_ref(), &options, &mut files)?;
 
-        let mut segments = files.segments();
+        let mut segments = files.segments(&checksums);
         if !options.config.disabled_checks.skip_segment_list.is_active() {
             list.add_placeholders(&mut segments);
         }
@@ -207,8 +207,14 @@ impl Log {
         let first_base = segments[0].base;
         let starts_in_tiered_storage = options.config.tiered && options.log_start < first_base;
 
+        let mut rare = RareState::default();
+        for base in &files.roll_markers {
+            rare.on_roll_marker_created(*base);
+        }
+
         Ok(Log {
             segments,
+            rare,
             log_start: options.log_start.max(first_base),
             tiered_start: if starts_in_tiered_storage {
                 options.log_start

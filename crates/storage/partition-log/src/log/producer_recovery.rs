@@ -8,6 +8,7 @@ use crate::TxnEntry;
 use crate::error::{DiskError, LogError};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::LocatedBatch;
+use crate::txn_index_checksum::TxnIndexChecksum;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -108,7 +109,7 @@ impl Log {
             .partition_point(|segment| segment.base < untrusted);
 
         for segment in &mut self.segments[first_untrusted..] {
-            segment.on_txn_index_resized(0);
+            segment.txn_index = TxnIndexChecksum::default();
         }
         if first_untrusted > 0 {
             self.truncate_txn_index(first_untrusted - 1, untrusted)?;

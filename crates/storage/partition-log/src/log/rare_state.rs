@@ -1,16 +1,20 @@
 //! The state that most logs never have. It is allocated on first use, so that an idle partition pays only for a pointer.
 
 use super::txn_index_list::TxnIndexList;
-use types::Timestamp;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use types::{Offset, Timestamp};
 
 #[derive(Debug, Default)]
 pub(super) struct RareState(Option<Box<Fields>>);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 struct Fields {
     file_clock_lag_ms: u64,
     last_overdue_roll: Option<Timestamp>,
     flushed_txn_indexes: TxnIndexList,
+    /// The base offsets of the segments that have a roll marker.
+    roll_markers: BTreeSet<Offset>,
 }
 
 impl RareState {
@@ -32,6 +36,27 @@ impl RareState {
 
     pub(super) fn on_overdue_roll(&mut self, now: Timestamp) {
         self.0.get_or_insert_default().last_overdue_roll = Some(now);
+    }
+
+    pub(super) fn has_roll_marker(&self, base: Offset) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|fields| fields.roll_markers.contains(&base))
+    }
+
+    pub(super) fn on_roll_marker_created(&mut self, base: Offset) {
+        self.0.get_or_insert_default().roll_markers.insert(base);
+    }
+
+    /// Forgets and returns the roll markers within `bases`.
+    pub(super) fn take_roll_markers(&mut self, bases: Range<Offset>) -> Vec<Offset> {
+        let Some(fields) = &mut self.0 else {
+            return Vec::new();
+        };
+
+        let taken = fields.roll_markers.extract_if(bases, |_| true).collect();
+        self.0.take_if(|fields| **fields == Fields::default());
+        taken
     }
 
     /// Returns whether the last flush wrote `list`, or the log was opened with it.

@@ -2,11 +2,11 @@
 
 use super::Log;
 use crate::commit::sync_files;
-use crate::disk::{OffsetCheck, OpenMode, SegmentReader};
+use crate::disk::{ExpectedEpochs, OffsetCheck, OpenMode, SegmentReader, has_wrong_epoch};
 use crate::error::{DiskError, ReadError};
 use crate::segment::{LocatedBatch, Segment};
 use record::{BatchHeader, BatchView, CompressionScratch, TimestampType};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 use types::{LeaderEpoch, Offset, Timestamp};
 
@@ -52,8 +52,8 @@ impl Log {
     /// Returns the batches from the one containing `from` up to `upper` (exclusive), limited to `bytes_max` bytes. With
     /// `at_least_one`, the first batch is returned even if it exceeds the limit (KIP-74).
     ///
-    /// The slice ends before a batch with a wrong base offset, or reading its file fails. In that case, the next call
-    /// returns the shorter slice.
+    /// The slice ends before a batch with a wrong base offset or leader epoch, or reading its file fails. In that case,
+    /// the next call returns the shorter slice.
     ///
     /// # Errors
     ///
@@ -184,11 +184,26 @@ impl Log {
         // The last few MiB of a quiet log can be days old. The lookup has already examined a single batch.
         let was_flushed = self.recovery_point > slice.segment_base
             && slice.position < u64::from(self.flushed_segment_bytes);
-        !was_flushed || slice.len == first.header.size
+        !was_flushed || (slice.len == first.header.size && !self.has_wrong_epoch(&first.header))
     }
 
-    /// Keeps the batches with a wrong base offset from the reader of `slice`, which was looked up by offset `from` and
-    /// starts with `first`.
+    fn has_wrong_epoch(&self, header: &BatchHeader) -> bool {
+        has_wrong_epoch(header, self.epochs.epoch_for_offset(header.base_offset))
+    }
+
+    fn expected_epochs(&self, offsets: Range<Offset>) -> ExpectedEpochs {
+        let entries = self.epochs.entries().iter();
+        let later =
+            entries.filter(|entry| offsets.start < entry.start && entry.start < offsets.end);
+
+        ExpectedEpochs {
+            first: self.epochs.epoch_for_offset(offsets.start),
+            later: later.map(|entry| (entry.start, entry.epoch)).collect(),
+        }
+    }
+
+    /// Keeps the batches with a wrong base offset or leader epoch from the reader of `slice`, which was looked up by
+    /// offset `from` and starts with `first`.
     fn check_base_offsets(
         &mut self,
         segment_index: usize,
@@ -197,6 +212,7 @@ impl Log {
         slice: &mut SegmentSlice,
     ) -> Result<(), ReadError> {
         let offsets = slice.segment_base..self.segment_end(segment_index);
+        let epochs = self.expected_epochs(first.header.base_offset..offsets.end);
         let segment = &mut self.segments[segment_index];
         let dir = &self.partition_dir;
 
@@ -205,12 +221,18 @@ impl Log {
         if offsets.start <= base && base < from {
             let owner = segment.locate_by_offset(self.disk.as_ref(), dir, base)?;
             if owner.is_some_and(|owner| owner.position != first.position) {
-                return Err(ReadError::corrupt_base_offset());
+                return Err(ReadError::misplaced_batch());
             }
         }
 
         let end = slice.position + slice.len as u64;
-        let mut check = OffsetCheck::new(&first.header, slice.position..end, segment.size, offsets);
+        let mut check = OffsetCheck::new(
+            &first.header,
+            slice.position..end,
+            segment.size,
+            offsets,
+            epochs,
+        );
 
         let is_damaged = check.misplaced().is_some() || slice.file.has_misplaced_batch();
         if slice.len > MAX_CHECKED_SLICE_BYTES && !is_damaged {
@@ -226,7 +248,7 @@ impl Log {
         match check.misplaced() {
             None => {}
             Some(position) if position == slice.position => {
-                return Err(ReadError::corrupt_base_offset());
+                return Err(ReadError::misplaced_batch());
             }
             Some(position) => {
                 slice.len = usize::try_from(position - slice.position)
@@ -363,6 +385,10 @@ impl Log {
         batch: &LocatedBatch,
         time: Timestamp,
     ) -> Result<Option<TimestampLookupResult>, ReadError> {
+        if self.has_wrong_epoch(&batch.header) {
+            return Err(ReadError::misplaced_batch());
+        }
+
         let epoch = batch.header.leader_epoch;
         let log_start = self.log_start;
 

@@ -219,7 +219,7 @@ impl Log {
         };
 
         let follows_gap = next_segment.base > end;
-        if follows_gap && !self.may_have_gap_before(next_segment.base) {
+        if follows_gap && !self.may_have_gap_before_segment(next) {
             tracker.recovery.truncated_bytes +=
                 self.drop_segments_from(next, RemovalReason::IncompleteWrite)?;
         }
@@ -317,7 +317,7 @@ impl Log {
 
         if let Some(next_segment) = self.segments.get(next) {
             let is_contiguous = end >= next_segment.base;
-            if is_contiguous || self.may_have_gap_before(next_segment.base) {
+            if is_contiguous || self.may_have_gap_before_segment(next) {
                 return Ok(());
             }
         }
@@ -340,7 +340,7 @@ impl Log {
         let Segment { base, size, .. } = self.segments[segment_index];
 
         let mut segment = Segment::from_dir_listing(base, size);
-        segment.on_txn_index_resized(self.segments[segment_index].txn_index_bytes());
+        segment.txn_index = self.segments[segment_index].txn_index;
         SegmentScanState {
             segment,
             position: 0,

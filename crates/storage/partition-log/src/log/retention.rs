@@ -2,7 +2,8 @@
 //! immediately and removed after a delay, so that reads in progress can finish.
 
 use super::Log;
-use super::list_change::{ListChange, Unlisting};
+use super::list_change::{ListChange, StagedFile, Unlisting};
+use crate::commit::sync_file_if_exists;
 use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::producers::SNAPSHOT;
@@ -118,7 +119,7 @@ impl Log {
     }
 
     /// Takes the segments that [`Log::apply_retention_as`] would delete off the segment list. If the caller syncs the
-    /// result and keeps it until that call, the call does not have to sync the list.
+    /// result and keeps it until that call, the call needs no sync, and deletes no other segments.
     ///
     /// # Errors
     ///
@@ -287,14 +288,24 @@ impl Log {
         &mut self,
         count: usize,
     ) -> Result<Option<Arc<Unlisting>>, DiskError> {
-        let Some(last) = count.checked_sub(1) else {
+        if count == 0 {
             return Ok(None);
-        };
+        }
+        if count == self.segments.len() {
+            self.roll()?;
+        }
 
-        self.start_unlisting(ListChange {
-            removed: self.segments[0].base..self.segment_end(last),
+        let new_first_base = self.segments[count].base;
+        let change = ListChange {
+            removed: self.segments[0].base..new_first_base,
             replacement: None,
-        })
+        };
+        let staged = self
+            .must_store_epochs(new_first_base)
+            .then(|| StagedFile::LeaderEpochs(self.epochs.clone()));
+        let files = Vec::from_iter(self.unsynced_producer_snapshot(new_first_base));
+
+        self.start_unlisting(change, staged, files)
     }
 
     /// Returns whether a segment lies entirely below the log start offset and is worth removing. The
@@ -310,11 +321,24 @@ impl Log {
     }
 
     /// Deletes the oldest `count` segments. If that includes the active segment, a new active segment is rolled first.
+    /// After an unlisting, deletes either exactly its segments or none.
     fn delete_oldest_segments(
         &mut self,
-        count: usize,
+        mut count: usize,
         reason: RemovalReason,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
+        let unlisting = self
+            .durable_unlisting()
+            .filter(|unlisting| unlisting.change.replacement.is_none());
+        if let Some(unlisting) = &unlisting {
+            let unlisted_count = self.segment_index_for(unlisting.change.removed.end);
+            count = if count < unlisted_count {
+                0
+            } else {
+                unlisted_count
+            };
+        }
+
         if count == 0 {
             return Ok(None);
         }
@@ -322,11 +346,12 @@ impl Log {
             self.roll()?;
         }
 
+        // Recovery cannot rebuild producer state or leader epochs from deleted batches, so make both durable first.
         let new_first_base = self.segments[count].base;
-        // Recovery cannot rebuild producer state or leader epochs from deleted batches, so make both
-        // durable first.
-        self.sync_producer_snapshot(new_first_base)?;
-        self.store_epochs_of_deleted_records(new_first_base)?;
+        match &unlisting {
+            Some(unlisting) => self.install_staged_file(unlisting)?,
+            None => self.store_state_of_deleted_records(new_first_base)?,
+        }
         self.begin_removal(0..count, None, reason)?;
 
         let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
@@ -337,6 +362,7 @@ impl Log {
                 paths.extend(self.rename_with_deleted_suffix(segment.base, suffix)?);
             }
         }
+        self.remove_roll_markers(Offset::ZERO..new_first_base)?;
         self.dir_entries_dirty = true;
 
         self.advance_local_start_offset(new_first_base);
@@ -364,9 +390,20 @@ impl Log {
         self.epochs_dirty |= have_epochs_changed;
     }
 
-    /// Writes the leader epochs if their file may lack one that starts below `first`. Recovery rebuilds unflushed
-    /// epochs from the batches. Once those are deleted, it would count their offsets toward an earlier epoch.
-    fn store_epochs_of_deleted_records(&self, first: Offset) -> Result<(), DiskError> {
+    /// Makes the producer state and the leader epochs of the records below `first` durable.
+    fn store_state_of_deleted_records(&self, first: Offset) -> Result<(), DiskError> {
+        self.sync_producer_snapshot(first)?;
+
+        if !self.must_store_epochs(first) {
+            return Ok(());
+        }
+        self.epochs
+            .store(self.disk.as_ref(), &self.partition_dir.path())
+    }
+
+    /// Returns whether the file of the leader epochs may lack one that starts below `first`. Recovery rebuilds
+    /// unflushed epochs from the batches. Once those are deleted, it would count their offsets toward an earlier epoch.
+    fn must_store_epochs(&self, first: Offset) -> bool {
         let unflushed_offsets = self.recovery_point..first;
         let mut starts = self.epochs.entries().iter().map(|entry| entry.start);
         let deletes_unflushed_epoch = starts.any(|start| unflushed_offsets.contains(&start));
@@ -375,24 +412,23 @@ impl Log {
         let may_await_flush = self.epochs_dirty || !unflushed_offsets.is_empty();
         let is_needed_remotely = self.config.tiered && may_await_flush;
 
-        if !deletes_unflushed_epoch && !is_needed_remotely {
-            return Ok(());
-        }
-        self.epochs
-            .store(self.disk.as_ref(), &self.partition_dir.path())
+        deletes_unflushed_epoch || is_needed_remotely
     }
 
     /// Syncs the producer snapshot at offset `first`, unless a flush has already synced it. Once the segments before
     /// `first` are deleted, recovery can restore their producer state and open transactions only from this snapshot.
     pub(super) fn sync_producer_snapshot(&self, first: Offset) -> Result<(), DiskError> {
-        if self.producers.is_empty() || first < self.recovery_point {
-            return Ok(());
+        match self.unsynced_producer_snapshot(first) {
+            Some(path) => sync_file_if_exists(self.disk.as_ref(), &path),
+            None => Ok(()),
         }
-        crate::sync_files(
-            self.disk.as_ref(),
-            self.partition_dir.log_dir(),
-            &[self.partition_dir.segment_file_path(first, SNAPSHOT)],
-        )
+    }
+
+    /// Returns the path of the producer snapshot at `offset`, if it has producers and may not be synced.
+    fn unsynced_producer_snapshot(&self, offset: Offset) -> Option<PathBuf> {
+        let is_unsynced = !self.producers.is_empty() && offset >= self.recovery_point;
+
+        is_unsynced.then(|| self.partition_dir.segment_file_path(offset, SNAPSHOT))
     }
 
     /// Releases the log's open files because its topic was deleted. The log must not be used afterward, since its file

@@ -33,10 +33,10 @@ const UNKNOWN_SIZE: u64 = 0;
 
 /// One line of the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ListedSegment {
-    pub(super) base: Offset,
+struct ListedSegment {
+    base: Offset,
     /// The size in bytes, or [`UNKNOWN_SIZE`].
-    pub(super) size: u64,
+    size: u64,
 }
 
 impl ListedSegment {
@@ -114,10 +114,10 @@ impl Log {
     }
 
     /// Adds the active segment, which is about to be closed, to the list. A roll is on the produce path, so the list
-    /// is synced only if `may_have_gaps`. Otherwise recovery notices a lost end until the next flush syncs the list.
-    pub(super) fn extend_segment_list(&self, may_have_gaps: bool) -> Result<(), DiskError> {
+    /// is synced only if `needs_sync`. Otherwise recovery notices a lost end until the next flush syncs the list.
+    pub(super) fn extend_segment_list(&self, needs_sync: bool) -> Result<(), DiskError> {
         let file = self.overwrite_segment_list(list_entries(&self.segments))?;
-        if !may_have_gaps {
+        if !needs_sync {
             return Ok(());
         }
 
@@ -289,11 +289,12 @@ impl SegmentList {
             return Ok(());
         };
 
-        // A roll syncs the segment only if compaction may leave gaps. A crash can shorten any other segment until it
-        // has been flushed, and recovery then ends the log there.
-        let was_synced = options.had_clean_shutdown
-            || options.config.is_compacted
-            || next_base <= options.synced_end().max(options.first_dirty_offset);
+        // A segment that compaction may have rewritten is synced. A crash can shorten any other segment until it has
+        // been flushed, and recovery then ends the log there.
+        let may_be_compacted = !files.roll_markers.contains(&entry.base)
+            && (options.config.is_compacted || next_base <= options.first_dirty_offset);
+        let was_synced =
+            options.had_clean_shutdown || may_be_compacted || next_base <= options.synced_end();
         match compare_with_listed_size(entry, size, was_synced, files) {
             SizeChange::None => {}
             SizeChange::Emptied => {
@@ -509,7 +510,7 @@ fn apply_change(entries: Vec<ListedSegment>, change: &ListChange) -> Vec<ListedS
     changed
 }
 
-pub(super) fn encode(entries: &[ListedSegment]) -> String {
+fn encode(entries: &[ListedSegment]) -> String {
     let mut text = format!("{HEADER}\n");
 
     for entry in entries {
@@ -519,11 +520,12 @@ pub(super) fn encode(entries: &[ListedSegment]) -> String {
     text
 }
 
-fn checksum(fields: &str) -> String {
+/// Returns the last field of a line whose other fields are `fields`.
+pub(super) fn checksum(fields: &str) -> String {
     format!("{:08x}", record::crc32c(fields.as_bytes()))
 }
 
-pub(super) fn decode(text: &str) -> Vec<ListedSegment> {
+fn decode(text: &str) -> Vec<ListedSegment> {
     let mut lines = text.lines();
     if !matches!(lines.next(), Some(HEADER | HEADER_WITHOUT_SIZES)) {
         return Vec::new();

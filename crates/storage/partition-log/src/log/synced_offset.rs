@@ -125,6 +125,7 @@ impl Log {
             end_offset: self.log_end,
             truncation_count: self.truncation_count,
             has_pending_rename: false,
+            has_staged_snapshot: false,
         })
     }
 

@@ -9,6 +9,7 @@ use crate::disk::{Disk, DiskFile, OpenMode, SegmentReader, read_whole_file};
 use crate::epochs::{self, LeaderEpochs};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::producers::{ProducerStates, SNAPSHOT};
+use crate::txn_index_checksum::TxnIndexChecksum;
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -44,7 +45,7 @@ pub struct SegmentFiles {
     /// The producer snapshot at the segment's end.
     producer_snapshot: Option<IndexFile>,
     /// The transaction index, if the segment has aborted transactions.
-    txn_index: Option<IndexFile>,
+    txn_index: Option<(IndexFile, TxnIndexChecksum)>,
     /// The leader epochs up to the segment's end, in checkpoint file format.
     pub epochs: String,
 }
@@ -199,17 +200,16 @@ impl Log {
         // Write the indexes before the upload, because recovery may have left their last entries buffered in memory.
         segment.flush_indexes(self.disk.as_ref(), &self.partition_dir)?;
         let log = segment.reader(self.disk.as_ref(), &self.partition_dir)?;
-        let has_aborted = segment.has_aborted();
+        let txn_index_checksum = segment.has_aborted().then_some(segment.txn_index);
         self.schedule_index_sync(first);
 
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end);
 
         // Without its transaction index, the uploaded segment would expose aborted records.
-        let txn_index = if has_aborted {
-            Some(self.open_index_file(first, "txnindex")?)
-        } else {
-            None
+        let txn_index = match txn_index_checksum {
+            Some(checksum) => Some((self.open_index_file(first, "txnindex")?, checksum)),
+            None => None,
         };
 
         Ok(Some(SegmentFiles {
@@ -291,15 +291,24 @@ impl SegmentFiles {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error.
+    /// Fails on a disk error, or if the transaction index is corrupt.
     pub fn read_indexes(&self) -> Result<SegmentIndexes, DiskError> {
         let read = |file: &Option<IndexFile>| file.as_ref().map(IndexFile::read).transpose();
+
+        let aborted = match &self.txn_index {
+            Some((file, checksum)) => {
+                let contents = file.read()?;
+                checksum.verify(&contents, &file.path)?;
+                Some(contents)
+            }
+            None => None,
+        };
 
         Ok(SegmentIndexes {
             offsets: read(&self.offset_index)?.unwrap_or_default(),
             time_index: read(&self.time_index)?.unwrap_or_default(),
             producers: read(&self.producer_snapshot)?.unwrap_or_default(),
-            aborted: read(&self.txn_index)?,
+            aborted,
         })
     }
 }

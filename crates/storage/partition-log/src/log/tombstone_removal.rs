@@ -44,17 +44,21 @@ impl Log {
     }
 
     fn store_tombstone_removal_offset(&mut self, offset: Offset) -> Result<(), DiskError> {
-        let mut lines = CheckpointBuilder::new(0);
-        lines.add_line(format_args!("{offset}"));
-
         let path = self.partition_dir.join(REMOVAL_OFFSET_FILE);
         self.disk
-            .replace_atomically(&path, lines.finish().as_bytes())
+            .replace_atomically(&path, removal_offset_text(offset).as_bytes())
             .map_err(DiskError::context("write", &path))?;
 
         self.tombstone_removal_offset = offset;
         Ok(())
     }
+}
+
+/// Returns the contents of the file that stores `offset`.
+pub(super) fn removal_offset_text(offset: Offset) -> String {
+    let mut lines = CheckpointBuilder::new(0);
+    lines.add_line(format_args!("{offset}"));
+    lines.finish()
 }
 
 /// Reads the tombstone removal offset from the partition directory `dir`, whose contents are `files`.

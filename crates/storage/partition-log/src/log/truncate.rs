@@ -59,7 +59,7 @@ impl Log {
 
     /// Removes a segment's files immediately, even if they are being read, because the truncated offsets will be reused
     /// for other records.
-    fn remove_segment(&self, mut segment: Segment) -> Result<(), DiskError> {
+    fn remove_segment(&mut self, mut segment: Segment) -> Result<(), DiskError> {
         if let Some(file) = segment.take_file() {
             file.force_close();
         }
@@ -68,7 +68,7 @@ impl Log {
             let path = self.partition_dir.segment_file_path(segment.base, suffix);
             self.remove_file_if_exists(&path)?;
         }
-        Ok(())
+        self.remove_roll_markers(segment.base..segment.base.plus(1))
     }
 
     /// Empties a log that ends below its checkpointed log start offset, and restarts it at that `offset`, as Kafka

@@ -8,7 +8,7 @@ use super::corruption::{corruption_error, invalid_base_offset_reason};
 use super::{Log, read_marker};
 use crate::TxnEntry;
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
-use crate::disk::{DiskFile, OpenMode};
+use crate::disk::{DiskFile, OpenMode, has_wrong_epoch};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError};
 use record::{BatchHeader, BatchView, Batches, RunningCrc32c};
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{LeaderEpoch, Offset, ProducerId};
+use types::{Offset, ProducerId};
 
 /// The unit in which a scan restores the page cache to its previous state. It matches the alignment of
 /// [`DiskFile::evict_from_cache`].
@@ -131,8 +131,8 @@ pub struct SegmentScan {
     unconfirmed_lookup: Option<Offset>,
     /// The start of the previous batch, if an offset gap precedes that batch.
     after_gap: Option<BatchStart>,
-    /// The segment's transaction index by marker offset. `None` if compaction may have rewritten the segment.
-    aborted: Option<BTreeMap<Offset, TxnEntry>>,
+    /// The segment's transaction index by marker offset.
+    aborted: BTreeMap<Offset, TxnEntry>,
     /// For each open transaction, the first of its offsets that the scan has seen.
     open_txns: BTreeMap<ProducerId, Offset>,
     buffer: ScanBuffer,
@@ -265,8 +265,7 @@ impl SegmentScan {
         }
 
         if let Some(epoch) = self.epochs.epoch_for_offset(base)
-            && header.leader_epoch != LeaderEpoch::NONE
-            && header.leader_epoch != epoch
+            && has_wrong_epoch(header, Some(epoch))
         {
             let reason = format!(
                 "batch has leader epoch {}, but epoch {epoch} was expected",
@@ -303,10 +302,10 @@ impl SegmentScan {
     }
 
     /// Updates the open transactions with a batch. If it is a marker that ends one of them, returns the first offset
-    /// of that transaction that the scan has seen. Tracks nothing if compaction may have rewritten the segment.
+    /// of that transaction that the scan has seen.
     fn track_transaction(&mut self, header: &BatchHeader) -> Option<Offset> {
         let is_deleted = header.last_offset() < self.log_start;
-        if self.aborted.is_none() || !header.has_producer_id() || is_deleted {
+        if !header.has_producer_id() || is_deleted {
             return None;
         }
 
@@ -325,10 +324,7 @@ impl SegmentScan {
     /// Returns whether the index has a valid entry for the transaction that includes offset `first` and ends with
     /// `marker`.
     fn is_in_txn_index(&self, marker: &BatchHeader, first: Offset) -> bool {
-        let Some(aborted) = &self.aborted else {
-            return false;
-        };
-        let Some(entry) = aborted.get(&marker.last_offset()) else {
+        let Some(entry) = self.aborted.get(&marker.last_offset()) else {
             return false;
         };
 
@@ -466,12 +462,7 @@ impl Log {
         let offsets = self.segments[segment_index].base..self.segment_end(segment_index);
         let is_closed = segment_index + 1 < self.segments.len();
 
-        let may_be_compacted = self.may_have_gap_before(offsets.end);
-        let aborted = if may_be_compacted {
-            None
-        } else {
-            Some(self.read_txn_index(segment_index)?)
-        };
+        let aborted = self.read_txn_index(segment_index)?;
 
         // The scan reads through its own descriptor, which does not see buffered batches.
         self.segments[segment_index].write_buffered()?;

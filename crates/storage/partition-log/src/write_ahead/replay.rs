@@ -11,7 +11,7 @@
 use super::block::{self, BlockHeader, HEADER_BYTES, Record, RecordOperation};
 use super::live_blocks::{LiveBlocks, corruption_error, find_live_blocks};
 use super::reader::WalReader;
-use super::restore::{RestoreCursor, RestoreOutcome, RestoreTarget};
+use super::restore::{RestoreCursor, RestoreOutcome, RestoreTarget, Write};
 use super::{WRITE_AHEAD_FILE, remove_wal_file};
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
@@ -46,9 +46,6 @@ pub struct WalReplayStats {
     /// The new path of the write-ahead file, if it was kept because segments were skipped.
     pub stale_file: Option<PathBuf>,
 }
-
-/// A write to replay: its position in the segment, and its bytes.
-type Write<'a> = (u64, &'a [u8]);
 
 /// The writes of one log, by the base offset of their segment, in write order.
 type LogWrites<'a> = BTreeMap<Offset, Vec<Write<'a>>>;
@@ -318,28 +315,24 @@ impl Replay<'_> {
         };
 
         let mut target = RestoreTarget::open(self.disk, dir, base, next_base, cursor)?;
-        for (position, data) in writes {
-            let outcome = if self.verify {
-                target.restore(*position, data)?
-            } else {
-                target.restore_unchecked(*position, data)?
-            };
+        let outcome = if self.verify {
+            target.restore(writes)?
+        } else {
+            target.restore_unchecked(writes)?
+        };
+        self.stats.bytes += target.written_bytes();
 
-            match outcome {
-                RestoreOutcome::BytesWritten(bytes) => self.stats.bytes += bytes,
-                RestoreOutcome::Rejected(reason) => {
-                    let path = dir.segment_file_path(base, "log");
-                    let message = format!("{}: {reason}", path.display());
+        let state = match outcome {
+            RestoreOutcome::Restored => SegmentState::Restoring(target.cursor()),
+            RestoreOutcome::Rejected(reason) => {
+                let path = dir.segment_file_path(base, "log");
+                let message = format!("{}: {reason}", path.display());
 
-                    self.stats.skipped_segments.push(message);
-                    self.segments.insert(id, SegmentState::Rejected);
-                    return Ok(());
-                }
+                self.stats.skipped_segments.push(message);
+                SegmentState::Rejected
             }
-        }
-
-        self.segments
-            .insert(id, SegmentState::Restoring(target.cursor()));
+        };
+        self.segments.insert(id, state);
         Ok(())
     }
 }

@@ -13,6 +13,8 @@
 //! - A later segment starts within the offsets of the write.
 //!
 //! The other program's records were acknowledged more recently, so they are kept.
+//!
+//! A write can be a single small batch. Consecutive writes therefore share their reads and their write to the segment.
 
 use crate::batch_scan::ScanBuffer;
 use crate::disk::{Disk, DiskFile, OpenMode};
@@ -25,6 +27,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use types::Offset;
 
+/// A write to replay: its position in the segment, and its bytes, which start with a batch.
+pub(super) type Write<'a> = (u64, &'a [u8]);
+
 /// A segment that data is being restored to.
 pub(super) struct RestoreTarget<'d> {
     disk: &'d dyn Disk,
@@ -36,6 +41,10 @@ pub(super) struct RestoreTarget<'d> {
     file: Arc<dyn DiskFile>,
     len: u64,
     known_boundary: BatchBoundary,
+    /// Restored bytes that the file still lacks. They belong at `queue_position`.
+    queue: Vec<u8>,
+    queue_position: u64,
+    written_bytes: u64,
 }
 
 /// A place in a segment where one batch ends and the next can start.
@@ -61,12 +70,10 @@ pub(super) struct RestoreCursor {
     known_boundary: BatchBoundary,
 }
 
-/// The outcome of restoring one write.
+/// The outcome of restoring writes to a segment.
 pub(super) enum RestoreOutcome {
-    /// The write was restored. Holds the number of bytes that had to be written; all other bytes were already in the
-    /// segment.
-    BytesWritten(u64),
-    /// The write was not restored, because the segment's contents conflict with it. Holds the reason.
+    Restored,
+    /// A write and all later ones were not restored, because the segment conflicts with it. Holds the reason.
     Rejected(String),
 }
 
@@ -124,6 +131,9 @@ impl<'d> RestoreTarget<'d> {
             file,
             len,
             known_boundary,
+            queue: Vec::new(),
+            queue_position: 0,
+            written_bytes: 0,
         })
     }
 
@@ -133,29 +143,60 @@ impl<'d> RestoreTarget<'d> {
         }
     }
 
+    /// Returns the number of bytes that had to be written. All other restored bytes were already in the segment.
+    pub(super) fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
     /// Overwrites the segment without checking for conflicts. Used only by tests, to prove that they fail without the
     /// checks.
     pub(super) fn restore_unchecked(
         &mut self,
-        position: u64,
-        data: &[u8],
+        writes: &[Write<'_>],
     ) -> Result<RestoreOutcome, LogError> {
-        self.write(position, data).map(RestoreOutcome::BytesWritten)
-    }
-
-    fn write(&mut self, position: u64, data: &[u8]) -> Result<u64, LogError> {
-        if !data.is_empty() {
-            self.file
-                .write_all_at(&[data], position)
-                .map_err(DiskError::context("write", &self.log))?;
-            self.len = self.len.max(position + data.len() as u64);
+        for (position, data) in writes {
+            self.enqueue(*position, data)?;
         }
-        Ok(data.len() as u64)
+
+        self.write_queue()?;
+        Ok(RestoreOutcome::Restored)
     }
 
-    /// Restores `data`, which starts with a batch, at `position`.
-    pub(super) fn restore(
+    /// Restores `writes` in order.
+    pub(super) fn restore(&mut self, writes: &[Write<'_>]) -> Result<RestoreOutcome, LogError> {
+        let are_consecutive = |(position, data): &Write<'_>, (next, _): &Write<'_>| {
+            position + data.len() as u64 == *next
+        };
+
+        for run in writes.chunk_by(are_consecutive) {
+            let outcome = self.restore_run(run)?;
+            self.write_queue()?;
+
+            if matches!(outcome, RestoreOutcome::Rejected(_)) {
+                return Ok(outcome);
+            }
+        }
+        Ok(RestoreOutcome::Restored)
+    }
+
+    /// Queues what the segment lacks of `run`, in which each write starts where the previous one ends.
+    fn restore_run(&mut self, run: &[Write<'_>]) -> Result<RestoreOutcome, LogError> {
+        // The buffer does not see later writes. That is safe, because the run never reads a position twice.
+        let mut buffer = ScanBuffer::for_range(run.iter().map(|(_, data)| data.len()).sum());
+
+        for (position, data) in run {
+            let outcome = self.restore_write(&mut buffer, *position, data)?;
+            if matches!(outcome, RestoreOutcome::Rejected(_)) {
+                return Ok(outcome);
+            }
+        }
+        Ok(RestoreOutcome::Restored)
+    }
+
+    /// Queues what the segment lacks of `data`, which belongs at `position`.
+    fn restore_write(
         &mut self,
+        buffer: &mut ScanBuffer,
         position: u64,
         data: &[u8],
     ) -> Result<RestoreOutcome, LogError> {
@@ -167,15 +208,15 @@ impl<'d> RestoreTarget<'d> {
             BoundaryCheck::Corrupt => None,
         };
 
-        if let Some(reason) = self.find_offset_conflict(data, min_offset) {
+        let span = BatchSpan::of(data);
+        if let Some(span) = &span
+            && let Some(reason) = self.find_offset_conflict(span, min_offset)
+        {
             return Ok(RestoreOutcome::Rejected(reason));
         }
 
-        let present_len = match self.compare_with_existing(
-            position,
-            data,
-            min_offset.unwrap_or(self.base),
-        )? {
+        let min_offset = min_offset.unwrap_or(self.base);
+        let present_len = match self.compare_with_existing(buffer, position, data, min_offset)? {
             ExistingData::Prefix(len) => len,
             ExistingData::OtherBatch(base_offset) => {
                 let reason = format!(
@@ -186,13 +227,57 @@ impl<'d> RestoreTarget<'d> {
             }
         };
 
-        self.write(position + present_len as u64, &data[present_len..])
-            .map(RestoreOutcome::BytesWritten)
+        self.enqueue(position + present_len as u64, &data[present_len..])?;
+
+        if let Some(span) = span.filter(|span| span.len == data.len()) {
+            self.known_boundary = BatchBoundary {
+                position: position + data.len() as u64,
+                min_offset: span.last.next_offset(),
+            };
+        }
+        Ok(RestoreOutcome::Restored)
     }
 
-    /// Walks the segment's batch headers to check whether `position` is a batch boundary. If it is, the next walk
-    /// starts there.
+    fn enqueue(&mut self, position: u64, data: &[u8]) -> Result<(), DiskError> {
+        if data.is_empty() {
+            return Ok(());
+        }
+
+        let continues_queue = position == self.queue_position + self.queue.len() as u64;
+        if !continues_queue {
+            self.write_queue()?;
+            self.queue_position = position;
+        }
+
+        self.queue.extend_from_slice(data);
+        Ok(())
+    }
+
+    fn write_queue(&mut self) -> Result<(), DiskError> {
+        if self.queue.is_empty() {
+            return Ok(());
+        }
+
+        self.file
+            .write_all_at(&[&self.queue], self.queue_position)
+            .map_err(DiskError::context("write", &self.log))?;
+
+        self.written_bytes += self.queue.len() as u64;
+        self.queue_position += self.queue.len() as u64;
+        self.len = self.len.max(self.queue_position);
+        self.queue.clear();
+        Ok(())
+    }
+
+    /// Checks whether `position` is a batch boundary. Unless that is known, walks the segment's batch headers.
     fn check_boundary(&mut self, position: u64) -> Result<BoundaryCheck, LogError> {
+        if position == self.known_boundary.position {
+            return Ok(BoundaryCheck::AtBatchBoundary(
+                self.known_boundary.min_offset,
+            ));
+        }
+
+        self.write_queue()?;
         let mut segment = Segment::from_dir_listing(self.base, self.len);
         self.prepare_walk_to(&mut segment, position)?;
 
@@ -260,16 +345,14 @@ impl<'d> RestoreTarget<'d> {
         let start = BatchBoundary::segment_start(self.base);
 
         let path = self.dir.segment_file_path(self.base, "index");
-        let contents = self
-            .disk
-            .read(&path)
-            .map_err(DiskError::context("read", &path))?;
-        let Some(bytes) = contents else {
-            return Ok(start);
+        let index_bytes = match self.disk.file_len(&path) {
+            Ok(len) => len,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(start),
+            Err(error) => return Err(DiskError::context("measure", &path)(error).into()),
         };
 
         let is_before = |entry: OffsetEntry| entry.file_position() < position;
-        let index = SparseIndex::load_while(self.disk, &path, bytes.len() as u64, is_before)?;
+        let index = SparseIndex::load_while(self.disk, &path, index_bytes, is_before)?;
         let Some(entry) = index.last() else {
             return Ok(start);
         };
@@ -285,12 +368,11 @@ impl<'d> RestoreTarget<'d> {
         }
     }
 
-    /// Checks that the offsets of the batches in `data` are at least `min_offset` and below the next segment's base
-    /// offset. Returns a description of the conflict if they are not.
-    fn find_offset_conflict(&self, data: &[u8], min_offset: Option<Offset>) -> Option<String> {
-        let batches = batch_headers(data);
-        let first_offset = batches.first()?.base_offset;
-        let last_offset = batches.last()?.last_offset();
+    /// Checks that the offsets of `span` are at least `min_offset` and below the next segment's base offset. Returns a
+    /// description of the conflict if they are not.
+    fn find_offset_conflict(&self, span: &BatchSpan, min_offset: Option<Offset>) -> Option<String> {
+        let first_offset = span.first_offset;
+        let last_offset = span.last.last_offset();
 
         if let Some(min_offset) = min_offset
             && first_offset < min_offset
@@ -313,17 +395,16 @@ impl<'d> RestoreTarget<'d> {
     /// Compares `data` with the intact batches at `position`, the first of which may not start below `min_offset`.
     fn compare_with_existing(
         &self,
+        buffer: &mut ScanBuffer,
         position: u64,
         data: &[u8],
         mut min_offset: Offset,
     ) -> Result<ExistingData, LogError> {
-        let mut buffer = ScanBuffer::default();
-        let mut existing = Vec::new();
         let mut present_len = 0;
 
         while present_len < data.len() {
             let batch_position = position + present_len as u64;
-            let Some(header) = self.read_intact_batch(&mut buffer, batch_position)? else {
+            let Some(header) = self.read_intact_batch(buffer, batch_position)? else {
                 break;
             };
 
@@ -337,13 +418,11 @@ impl<'d> RestoreTarget<'d> {
             // Compare no more bytes than `data` has. Its last batch can be incomplete if the log was truncated while
             // the data was being copied to the write-ahead file.
             let len = header.size.min(data.len() - present_len);
-            existing.resize(len, 0);
-            let read_len = self
-                .file
-                .read_at(&mut existing, batch_position)
-                .map_err(DiskError::context("read", &self.log))?;
+            let existing = buffer
+                .buffered(batch_position, len)
+                .expect("the batch that was just read should be in the buffer");
 
-            if existing[..read_len] != data[present_len..present_len + len] {
+            if *existing != data[present_len..present_len + len] {
                 return Ok(ExistingData::OtherBatch(header.base_offset));
             }
             present_len += len;
@@ -373,12 +452,28 @@ impl<'d> RestoreTarget<'d> {
     }
 }
 
-/// Returns the headers of the batches that start in `data`. The last batch may be incomplete.
-fn batch_headers(mut data: &[u8]) -> Vec<BatchHeader> {
-    let mut headers = Vec::new();
-    while let Ok(header) = BatchHeader::parse(data) {
-        headers.push(header);
-        data = data.get(header.size..).unwrap_or_default();
+/// The batches that start in a write. The last one may be incomplete.
+struct BatchSpan {
+    first_offset: Offset,
+    last: BatchHeader,
+    /// The total size in bytes that their headers declare.
+    len: usize,
+}
+
+impl BatchSpan {
+    /// Returns `None` if `data` does not start with a batch header.
+    fn of(data: &[u8]) -> Option<Self> {
+        let first = BatchHeader::parse(data).ok()?;
+        let mut span = Self {
+            first_offset: first.base_offset,
+            last: first,
+            len: first.size,
+        };
+
+        while let Ok(header) = BatchHeader::parse(data.get(span.len..).unwrap_or_default()) {
+            span.last = header;
+            span.len += header.size;
+        }
+        Some(span)
     }
-    headers
 }

@@ -4,6 +4,7 @@ mod erasure;
 mod foreign_writes;
 mod marker;
 mod model;
+mod replay_cost;
 mod retirement;
 mod tail;
 mod tail_writes;

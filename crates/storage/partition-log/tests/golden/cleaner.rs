@@ -233,15 +233,37 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
             .next_segment()
             .expect("the in-memory disk should not fail");
         let segment = segment.expect("a measured segment should be written");
-        let old = log
-            .swap_in_cleaned(&plan, segment, end)
-            .expect("the in-memory disk should not fail")
-            .expect("the log should be unchanged since the plan");
+        let old = swap_in(log, &plan, segment).expect("the in-memory disk should not fail");
         old.remove(disk.as_ref())
             .expect("the in-memory disk should not fail");
     }
     log.set_cleaner_offset(cleaning.cleaned_end_offset());
     true
+}
+
+/// Swaps in a segment. Depending on the log's size, either prepares the swap as a node does, or leaves the syncs to it.
+fn swap_in(
+    log: &mut Log,
+    plan: &partition_log::CleaningPlan,
+    segment: partition_log::CleanedSegment,
+) -> Result<partition_log::DelayedDeletion, partition_log::DiskError> {
+    let end = log.log_end();
+
+    let mut unlisting = None;
+    if log.size_bytes().is_multiple_of(2) {
+        unlisting = log.prepare_swap(plan, &segment, end)?;
+    }
+    if let Some(unlisting) = &unlisting {
+        unlisting.sync()?;
+    }
+
+    let old = log.swap_in_cleaned(plan, segment, end)?;
+
+    if let Some(unlisting) = unlisting {
+        unlisting.sync_names()?;
+        log.finish_swap(unlisting)?;
+    }
+    Ok(old.expect("the log should be unchanged since the plan"))
 }
 
 /// Returns the number after `name=` in `step`, the golden file's description of one compaction.
@@ -571,6 +593,19 @@ fn empty_log() -> (Arc<FaultyMemDisk>, Log) {
     (disk, log.expect("the in-memory disk should not fail"))
 }
 
+/// Opens a closed log as if Kafka had left it, so that the log itself cannot notice a corrupt transaction index.
+fn reopen_without_checksums(disk: &Arc<FaultyMemDisk>, end: Offset) -> Log {
+    disk.remove_file(&Path::new(PARTITION_DIR).join(".thalweg-txnindex-list.deleted"))
+        .expect("the log should have a list");
+
+    let options = LogOptions {
+        had_clean_shutdown: true,
+        ..small_segment_options(end)
+    };
+    let opened = Log::open(Arc::clone(disk) as Arc<dyn Disk>, options);
+    opened.expect("the in-memory disk should not fail").0
+}
+
 /// Returns a new replica that has copied all of `source`.
 fn replicate(source: &mut Log) -> Log {
     let (_, mut copy) = empty_log();
@@ -681,14 +716,15 @@ fn log_that_has_lost_its_transaction_index_is_not_compacted() {
         &end_txn_batch(ProducerId(7), ProducerEpoch(0), Timestamp(0), &abort),
     );
     log.roll().unwrap();
+    log.close().unwrap();
 
-    // The log itself notices an index that has become shorter.
     for (name, bytes) in read_partition_files(&disk) {
         if name.ends_with(".txnindex") {
             disk.overwrite(&Path::new(PARTITION_DIR).join(name), &vec![0; bytes.len()]);
         }
     }
 
+    let mut log = reopen_without_checksums(&disk, log.log_end());
     let marker = log.log_end().plus(-1);
     let started = start_cleaning(disk, &mut log);
     assert!(matches!(started, Err(ReadError::TxnIndexMismatch(at)) if at == marker));
@@ -716,8 +752,10 @@ fn log_with_a_wrong_first_offset_in_its_transaction_index_is_not_compacted() {
         log.roll().unwrap();
 
         let index = Path::new(PARTITION_DIR).join("00000000000000000000.txnindex");
+        log.close().unwrap();
         disk.flip_bit(&index, FIRST_OFFSET_BYTE, bit);
 
+        let mut log = reopen_without_checksums(&disk, log.log_end());
         let started = start_cleaning(disk, &mut log);
         assert!(
             matches!(started, Err(ReadError::TxnIndexMismatch(at)) if at == contradicting_marker),

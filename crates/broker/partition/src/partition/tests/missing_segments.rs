@@ -147,6 +147,13 @@ fn transaction_index_that_the_scrubber_has_found_wrong_is_not_used() {
 
     let producer_id_byte = 9;
     disk.flip_bit(&segment_file(AFTER_MARKER, "txnindex"), producer_id_byte, 0);
+
+    // An index that Kafka has left has no checksum.
+    partition.lock().log.close().unwrap();
+    disk.remove_file(Path::new("/d/t-0/.thalweg-txnindex-list.deleted"))
+        .unwrap();
+    restart(&partition, &disk);
+
     let mut scan = partition.start_verification(AFTER_MARKER).unwrap().unwrap();
     let corruption = scan.verify_next(1 << 20).unwrap_err();
     assert!(corruption.offset > start);

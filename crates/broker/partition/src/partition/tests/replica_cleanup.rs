@@ -26,7 +26,7 @@ const TOMBSTONE: i64 = 2;
 /// The offset of the abort marker that [`Fixture::with_deletions`] writes.
 const MARKER: i64 = 3;
 
-struct NoThrottle;
+pub(super) struct NoThrottle;
 
 impl CompactionThrottle for NoThrottle {
     fn before_disk_io(&self) {}

@@ -1,27 +1,56 @@
-//! Checks the base offsets in a range of a segment before a client receives it.
+//! Checks the base offsets and leader epochs in a range of a segment before a client receives it.
 //!
-//! No CRC covers a base offset, and a consumer that believes a wrong one skips records. A gap proves nothing, because
-//! compaction leaves gaps. A batch is *misplaced* if it overlaps a neighbor or leaves the offsets of its segment.
-//! Other corruption is left to the CRC, which the client verifies.
+//! No CRC covers those two fields. A consumer that believes a wrong base offset skips records, and one that believes a
+//! wrong leader epoch later detects a truncation that never happened. A gap proves nothing, because compaction leaves
+//! gaps. A batch is *misplaced* if it overlaps a neighbor, leaves the offsets of its segment, or has another leader
+//! epoch than its offset. Other corruption is left to the CRC, which the client verifies.
 
 use record::{BATCH_OVERHEAD, BatchHeader};
 use std::io;
 use std::ops::Range;
-use types::Offset;
+use types::{LeaderEpoch, Offset};
 
 /// The number of bytes that are read at a time if the batches are small.
 const WINDOW_BYTES: usize = 32 << 10;
 /// The batch size in bytes from which a system call for each header is cheaper than copying the records.
 const LARGE_BATCH_BYTES: usize = 4 << 10;
 
+/// The leader epochs of a range of offsets.
+#[derive(Clone, Debug)]
+pub(crate) struct ExpectedEpochs {
+    /// The epoch at the start of the range, if it is known.
+    pub(crate) first: Option<LeaderEpoch>,
+    /// The start offsets of the later epochs, in order. Most ranges have none, and then need no allocation.
+    pub(crate) later: Box<[(Offset, LeaderEpoch)]>,
+}
+
+impl ExpectedEpochs {
+    fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        let started_count = self.later.partition_point(|(start, _)| *start <= offset);
+
+        match self.later[..started_count].last() {
+            Some((_, epoch)) => Some(*epoch),
+            None => self.first,
+        }
+    }
+}
+
+/// Returns whether a batch contradicts the epoch that its log has for its base offset. Batches that an old Kafka
+/// version has converted have no epoch.
+pub(crate) fn has_wrong_epoch(header: &BatchHeader, expected: Option<LeaderEpoch>) -> bool {
+    header.leader_epoch != LeaderEpoch::NONE
+        && expected.is_some_and(|epoch| epoch != header.leader_epoch)
+}
+
 /// The progress of a check.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct OffsetCheck {
     /// The position of the next header to examine.
     position: u64,
     range_end: u64,
     segment_size: u64,
     segment_end: Offset,
+    epochs: ExpectedEpochs,
     previous_end: Offset,
     /// The position of the previous batch, if it may follow a gap. Only the next header can show that its base offset
     /// is too high.
@@ -39,6 +68,7 @@ impl OffsetCheck {
         positions: Range<u64>,
         segment_size: u64,
         segment_offsets: Range<Offset>,
+        epochs: ExpectedEpochs,
     ) -> OffsetCheck {
         assert!(
             positions.end <= segment_size,
@@ -50,6 +80,7 @@ impl OffsetCheck {
             range_end: positions.end,
             segment_size,
             segment_end: segment_offsets.end,
+            epochs,
             previous_end: segment_offsets.start,
             unconfirmed: None,
             is_previous_large: false,
@@ -132,7 +163,9 @@ impl OffsetCheck {
     fn observe(&mut self, header: &BatchHeader) {
         if header.base_offset < self.previous_end {
             self.misplaced = Some(self.unconfirmed.unwrap_or(self.position));
-        } else if header.next_offset() > self.segment_end {
+        } else if header.next_offset() > self.segment_end
+            || has_wrong_epoch(header, self.epochs.at(header.base_offset))
+        {
             self.misplaced = Some(self.position);
         }
 

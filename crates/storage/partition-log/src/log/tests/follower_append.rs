@@ -135,7 +135,10 @@ fn commit_is_not_treated_as_durable_after_sync_fails_during_roll() {
     .unwrap();
     let ticket = log.prepare_sync().unwrap().unwrap();
     disk.inject_fault(crate::DiskFault::Sync, 0);
-    assert!(log.roll().is_err());
+    // Only a roll that skips offsets needs a sync.
+    let after_gap = leader_batches(3_000_000_000..3_000_000_001);
+    let appended = log.append_with_gaps(Timestamp(0), &after_gap, crate::WriteMode::Immediate);
+    assert!(matches!(appended, Err(crate::AppendError::Offline(_))));
     commit_pending_syncs(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).unwrap();
     assert_eq!(log.durable_end_offset(&ticket), None);
 }

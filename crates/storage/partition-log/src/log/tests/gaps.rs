@@ -241,6 +241,42 @@ fn flushed_batches_of_the_active_segment_are_checked_too() {
     assert_eq!(consume(&mut log, 32, 1 << 20), 40);
 }
 
+/// Regression test: only the scrubber compared the epochs.
+#[test]
+fn wrong_leader_epoch_is_never_served() {
+    const EPOCH_LOW_BYTE: usize = 15;
+
+    // The log checks the slices of small records itself, and leaves the others to their reader.
+    for record_bytes in [10, 2_000] {
+        for (index, base) in [0, 4, 8, 12].into_iter().enumerate() {
+            let disk = FaultyMemDisk::new(1);
+            let mut log = new_log(&disk);
+            log.reconfigure(LogConfig::default());
+            for epoch in [0, 0, 1, 1] {
+                let bytes = build_batch(log.log_end().0, RECORDS_PER_BATCH, record_bytes);
+                let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
+                log.append(Timestamp(0), &batch, LeaderEpoch(epoch))
+                    .unwrap();
+            }
+            sync_log(&disk, &mut log);
+            assert_eq!(consume(&mut log, 0, 1 << 20), 16);
+
+            // The batch gets the epoch of the other half of the log.
+            let batch_bytes = usize::try_from(log.size_bytes()).unwrap() / 4;
+            disk.flip_bit(
+                &segment_file(0, "log"),
+                index * batch_bytes + EPOCH_LOW_BYTE,
+                0,
+            );
+
+            for bytes_max in [1 << 20, 1] {
+                assert_eq!(consume(&mut log, 0, bytes_max), base);
+            }
+            assert!(log.offset_for_timestamp(Timestamp(1_000 + base)).is_err());
+        }
+    }
+}
+
 #[test]
 fn slice_does_not_continue_with_the_batches_after_a_truncation() {
     let disk = FaultyMemDisk::new(1);
@@ -326,6 +362,52 @@ fn later_abort_does_not_hide_the_loss_of_an_open_txn_index() {
         .into_iter()
         .map(|txn| txn.producer_id.0);
     assert_eq!(Vec::from_iter(producers), [1, 2, 3, 4, 5]);
+}
+
+/// Regression test: an index of the right size was trusted, so `read_committed` consumers received aborted records.
+#[test]
+fn corrupt_txn_index_is_never_used_and_is_rebuilt() {
+    for (base, byte) in [0, 5].into_iter().cycle().zip(0..TxnEntry::SIZE) {
+        for is_open in [true, false] {
+            let disk = FaultyMemDisk::new(1);
+            let mut log = log_with_aborted_txns(&disk);
+            let expected = all_aborted(&mut log);
+            if !is_open {
+                log.close().unwrap();
+            }
+
+            disk.flip_bit(&segment_file(base, "txnindex"), byte, 0);
+
+            let mut log = if is_open {
+                let read = log.aborted_transactions(Offset::ZERO, log.log_end());
+                assert!(read.unwrap_err().is_not_found());
+                log.start_reopen().unwrap().open().unwrap()
+            } else {
+                reopen_log(&disk, true, log.log_end()).unwrap().0
+            };
+            assert_eq!(
+                all_aborted(&mut log),
+                expected,
+                "segment {base}, byte {byte}"
+            );
+        }
+    }
+}
+
+#[test]
+fn truncation_does_not_hide_a_corrupt_txn_index() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = log_with_aborted_txns(&disk);
+    let expected = all_aborted(&mut log);
+    sync_log(&disk, &mut log);
+
+    let producer_id_byte = 9;
+    disk.flip_bit(&segment_file(5, "txnindex"), producer_id_byte, 0);
+    log.truncate_to(Offset(6)).unwrap();
+
+    assert!(log.aborted_transactions(Offset::ZERO, Offset(6)).is_err());
+    let mut log = log.start_reopen().unwrap().open().unwrap();
+    assert_eq!(all_aborted(&mut log), expected[..2]);
 }
 
 /// Kafka and the first release remove the list when they open the log.

@@ -188,6 +188,54 @@ fn size_of_a_compacted_segment_survives_a_power_loss_right_after_the_roll() {
 }
 
 #[test]
+fn power_loss_after_unsynced_rolls_leaves_a_compacted_log_without_gaps() {
+    let mut shortened_count = 0;
+
+    for seed in 0..60 {
+        let disk = FaultyMemDisk::new(seed);
+        let mut log = log_with_config(&disk, |config| config.is_compacted = true);
+        for _ in 0..3 {
+            log.roll().unwrap();
+            append_batch(&mut log, 1, 200);
+            append_batch(&mut log, 1, 200);
+        }
+        let offset_bytes = log.size_bytes() / log.log_end().0.unsigned_abs();
+
+        // The second crash interrupts what the first recovery has left unsynced.
+        let mut disk = disk;
+        for _ in 0..2 {
+            disk = disk.crash();
+            let log = open_compacted(&disk, false);
+
+            assert_eq!(missing_bases(&log), [], "seed {seed}");
+            assert_eq!(
+                log.size_bytes(),
+                offset_bytes * log.log_end().0.unsigned_abs(),
+                "seed {seed}"
+            );
+            shortened_count += usize::from(log.segment_count() < 3);
+        }
+    }
+    assert!(shortened_count > 0);
+}
+
+#[test]
+fn flush_removes_the_roll_markers() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = log_with_config(&disk, |config| config.is_compacted = true);
+    let marker = log
+        .partition_dir
+        .join(&crate::log::files::roll_marker_name(Offset::ZERO));
+    append_batch(&mut log, 2, 200);
+    log.roll().unwrap();
+    assert!(disk.file_len(&marker).is_ok());
+
+    log.flush().unwrap();
+
+    assert!(disk.file_len(&marker).is_err());
+}
+
+#[test]
 fn list_without_sizes_still_reveals_a_missing_segment() {
     let disk = FaultyMemDisk::new(1);
     let (mut log, bases) = filled_log(&disk);

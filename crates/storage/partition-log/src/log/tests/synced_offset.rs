@@ -193,3 +193,18 @@ fn flush_is_deferred_only_for_a_few_appends_to_the_same_segment() {
         assert_eq!(scope, Some(FlushScope::WholeLog), "change {index}");
     }
 }
+
+/// Regression test: after a switch to `fsync`, a replay could write old records into a compacted segment.
+#[test]
+fn first_commit_of_a_log_skips_its_flushed_segments() {
+    let disk = crate::FaultyMemDisk::new(1);
+    let mut log = super::new_log(&disk);
+    super::append_batch(&mut log, 2, 10);
+    log.roll().unwrap();
+    log.flush().unwrap();
+    super::append_batch(&mut log, 2, 10);
+
+    let writes = log.prepare_sync().unwrap().unwrap().writes;
+
+    assert!(writes.iter().map(|write| write.base).eq([Offset(2)]));
+}

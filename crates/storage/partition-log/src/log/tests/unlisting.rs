@@ -40,7 +40,7 @@ fn can_invent_loss(interrupt: Interruption) -> bool {
         log.sync_dir().unwrap();
 
         let listed = listed_segments(&disk.crash(), Path::new(PARTITION_DIR)).unwrap();
-        listed.keys().any(|base| *base < log.log_start())
+        listed.keys().any(|base| *base < log.segments[0].base)
     })
 }
 
@@ -100,22 +100,45 @@ fn removal_keeps_the_other_segments_listed() {
 
 /// A replica that reports too old an epoch loses an unclean election against one that lags behind it.
 #[test]
-fn epoch_of_deleted_records_survives_a_crash_before_the_next_flush() {
-    let disk = FaultyMemDisk::new(1);
-    let mut log = new_log(&disk);
-    append_batch(&mut log, 2, 10);
-    log.flush().unwrap();
-    let recovery_point = log.recovery_point();
+fn epoch_and_producer_of_deleted_records_survive_a_crash_before_the_next_flush() {
+    for (seed, is_prepared) in (0..20).zip([true, false].into_iter().cycle()) {
+        let disk = FaultyMemDisk::new(seed);
+        let mut log = new_log(&disk);
+        append_batch(&mut log, 2, 10);
+        log.flush().unwrap();
+        let recovery_point = log.recovery_point();
 
-    let bytes = build_batch(0, 2, 10);
-    let batch = record::ValidBatch::from_internal_batch(&bytes).unwrap();
-    log.append(Timestamp(0), &batch, LeaderEpoch(5)).unwrap();
-    log.roll().unwrap();
+        log.start_epoch(LeaderEpoch(5));
+        super::recovery::append_producer_batch(&mut log, 7, 0, 1_000, false);
+        log.roll().unwrap();
+        delete_segments(&mut log, 1);
 
-    delete_segments(&mut log, 1);
+        let unlisting = is_prepared.then(|| log.prepare_drop_deleted().unwrap().unwrap());
+        if let Some(unlisting) = &unlisting {
+            unlisting.sync().unwrap();
+            // This flush never completes, and must not leave the synced snapshot incomplete.
+            log.start_flush().unwrap();
+        }
+        log.drop_deleted().unwrap().unwrap();
+        log.sync_dir().unwrap();
+
+        let (log, _) = reopen_log(&disk.crash(), false, recovery_point).unwrap();
+        assert_eq!(log.epochs().latest(), Some(LeaderEpoch(5)));
+        assert!(log.producers().contains(ProducerId(7)), "seed {seed}");
+    }
+}
+
+#[test]
+fn removal_leaves_later_segments_to_the_next_one() {
+    let mut log = log_with_deleted_segments(&FaultyMemDisk::new(1));
+    let first_retained = log.log_start();
+
+    let unlisting = log.prepare_drop_deleted().unwrap().unwrap();
+    unlisting.sync().unwrap();
+    delete_segments(&mut log, DELETED_SEGMENTS + 1);
+
     log.drop_deleted().unwrap().unwrap();
-    log.sync_dir().unwrap();
-
-    let (log, _) = reopen_log(&disk.crash(), false, recovery_point).unwrap();
-    assert_eq!(log.epochs().latest(), Some(LeaderEpoch(5)));
+    assert_eq!(log.segments[0].base, first_retained);
+    log.drop_deleted().unwrap().unwrap();
+    assert_eq!(log.segments[0].base, log.log_start());
 }

@@ -156,23 +156,35 @@ fn missing_or_damaged_transaction_index_is_found() {
     let path = Path::new(PARTITION_DIR).join("00000000000000000000.txnindex");
     let batches = disk.read(&path.with_extension("log")).unwrap().unwrap();
     write(&disk, &path, 40, b"rot");
-    let corruption = scan(&mut log, 0).unwrap();
-    assert_eq!(corruption.offset, Offset(6));
-    assert_eq!(
-        log.patch(&corruption, &batches).unwrap(),
-        PatchOutcome::Mismatch,
-        "the replica should be rebuilt"
-    );
-    disk.remove_file(&path).unwrap();
-    let started = log.start_verification(Offset::ZERO);
-    assert!(started.is_err_and(|error| error.is_not_found()));
 
-    // Without the transaction index list, only a scan notices the loss.
-    log.close().unwrap();
-    let list = Path::new(PARTITION_DIR).join(crate::log::files::TXN_INDEX_LIST_FILE);
-    disk.remove_file(&list).unwrap();
-    let (mut log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
-    assert_eq!(scan(&mut log, 0).unwrap().offset, Offset(4));
+    for (is_removed, marker) in [(false, Offset(6)), (true, Offset(4))] {
+        if is_removed {
+            disk.remove_file(&path).unwrap();
+        }
+        let started = log.start_verification(Offset::ZERO);
+        assert!(started.is_err_and(|error| error.is_not_found()));
+
+        // Without the transaction index list, only a scan notices the damage.
+        log.close().unwrap();
+        let list = Path::new(PARTITION_DIR).join(crate::log::files::TXN_INDEX_LIST_FILE);
+        disk.remove_file(&list).unwrap();
+        log = reopen_log(&disk, true, log.log_end()).unwrap().0;
+
+        for is_compacted in [true, false] {
+            log.reconfigure(LogConfig {
+                is_compacted,
+                ..log.config().clone()
+            });
+
+            let corruption = scan(&mut log, 0).unwrap();
+            assert_eq!(corruption.offset, marker);
+            assert_eq!(
+                log.patch(&corruption, &batches).unwrap(),
+                PatchOutcome::Mismatch,
+                "the replica should be rebuilt"
+            );
+        }
+    }
 }
 
 /// Regression test for a bug found by the simulator. Recovery took a raised base offset for a gap. The replica then
