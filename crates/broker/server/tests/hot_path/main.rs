@@ -1,11 +1,13 @@
 //! Measures per-request costs that do not depend on machine load: allocations and disk calls. The test thread passes
 //! frames one at a time to a node without threads, as a connection would. Socket system calls are counted in
-//! docs/internals/hot-path.md. The module `replication` measures three nodes.
+//! docs/internals/hot-path.md. The modules `replication` and `small_batches` measure three nodes.
 //!
 //! Each expected cost in this file is an upper bound. If you reduce a cost, lower its bound too. If you raise a bound,
 //! explain why in the commit message. The node processes slow requests in time slices, and the tests control the clock
 //! that measures those slices.
 
+mod clients;
+mod copies;
 mod counting_disk;
 #[path = "../differential/node.rs"]
 #[expect(
@@ -14,6 +16,7 @@ mod counting_disk;
 )]
 mod node;
 mod replication;
+mod small_batches;
 mod stepped_cluster;
 
 use config::NodeConfig;

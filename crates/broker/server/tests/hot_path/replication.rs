@@ -1,25 +1,14 @@
 //! The cost of a batch on three nodes: from the Produce request with `acks=all`, through the syncs of three replicas,
 //! to a consumer that waits for it.
 
+use crate::clients::{self, Fetcher, Topic};
 use crate::node::START_TIME;
 use crate::stepped_cluster::{NODE_IDS, ResponseSlot, SteppedCluster};
-use protocol::messages::create_topics_request::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
-use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-use protocol::messages::fetch_response::FetchResponse;
-use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use protocol::messages::produce_response::ProduceResponse;
-use protocol::wire::{Decode, Reader, Records, Response};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-const TOPIC: &str = "t";
-const PARTITIONS: i32 = 60;
-const PRODUCE_VERSION: i16 = 11;
-const FETCH_VERSION: i16 = 12;
-const CREATE_TOPICS_VERSION: i16 = 7;
+const TOPIC: Topic = Topic { partitions: 60 };
 
 /// The rounds before the measurement. They write to every partition, and fill the fetch sessions.
 const WARM_UP_ROUNDS: usize = 20;
@@ -383,7 +372,7 @@ fn read_counters(cluster: &SteppedCluster) -> [u64; 6] {
         cluster.disk.syncs.load(Ordering::Relaxed),
         cluster.disk.written_bytes.load(Ordering::Relaxed),
         cluster.requests,
-        cluster.allocations,
+        cluster.work.allocations,
     ]
 }
 
@@ -399,7 +388,7 @@ struct Traffic<'a> {
 impl<'a> Traffic<'a> {
     async fn start(workload: &'a Workload) -> Traffic<'a> {
         let mut cluster = SteppedCluster::start(workload.name).await;
-        create_topic(&mut cluster).await;
+        TOPIC.create(&mut cluster).await;
 
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for _ in 0..workload.records_per_batch {
@@ -414,7 +403,7 @@ impl<'a> Traffic<'a> {
         Traffic {
             workload,
             fetchers: NODE_IDS
-                .map(|node| Fetcher::start(&cluster, node, workload.has_fetch_sessions)),
+                .map(|node| Fetcher::start(&cluster, TOPIC, node, workload.has_fetch_sessions)),
             cluster,
             batch: builder.build(),
             produced_bytes: 0,
@@ -447,13 +436,7 @@ impl<'a> Traffic<'a> {
 
             for slot in acknowledgements {
                 let body = slot.lock().take().expect("the round has ended");
-                let response = ProduceResponse::decode(&mut Reader::new(&body), PRODUCE_VERSION);
-                assert!(
-                    response
-                        .as_ref()
-                        .is_ok_and(|response| !response.has_error()),
-                    "{response:?}"
-                );
+                clients::assert_acknowledged(&body);
             }
         }
     }
@@ -461,156 +444,15 @@ impl<'a> Traffic<'a> {
     /// Sends batches to the next partitions of a leader.
     fn produce(&mut self, leader: i32, round: usize) -> ResponseSlot {
         let count = self.workload.batches_per_request;
-        let partitions = partitions_led_by(leader)
+        let partitions = TOPIC
+            .partitions_led_by(leader)
             .cycle()
             .skip(round * count)
             .take(count);
-        let partition_data = partitions.map(|index| PartitionProduceData {
-            index,
-            records: Records::Bytes(self.batch.clone().into()),
-            ..PartitionProduceData::default()
-        });
-
-        let topic = TopicProduceData {
-            name: TOPIC.into(),
-            partition_data: partition_data.collect(),
-            ..TopicProduceData::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 30_000,
-            topic_data: vec![topic],
-            ..ProduceRequest::default()
-        };
+        let batches = partitions.map(|index| (index, self.batch.clone()));
+        let response = clients::produce(&self.cluster, leader, batches);
 
         self.produced_bytes += count * self.batch.len();
-        self.cluster.send(leader, &request, PRODUCE_VERSION)
+        response
     }
-}
-
-/// The consumer's fetches from one leader. It always has one in flight.
-struct Fetcher {
-    leader: i32,
-    /// The session's ID and the epoch of the latest request, or `None` if the consumer uses no session.
-    session: Option<(i32, i32)>,
-    offsets: BTreeMap<i32, i64>,
-    response: ResponseSlot,
-    consumed_bytes: usize,
-}
-
-impl Fetcher {
-    fn start(cluster: &SteppedCluster, leader: i32, has_session: bool) -> Fetcher {
-        let mut fetcher = Fetcher {
-            leader,
-            session: has_session.then_some((0, 0)),
-            offsets: partitions_led_by(leader).map(|index| (index, 0)).collect(),
-            response: ResponseSlot::default(),
-            consumed_bytes: 0,
-        };
-
-        fetcher.fetch(cluster, partitions_led_by(leader).collect());
-        fetcher
-    }
-
-    /// Handles the response if it has arrived, and sends the next request.
-    fn poll(&mut self, cluster: &SteppedCluster) {
-        let Some(body) = self.response.lock().take() else {
-            return;
-        };
-        let response = FetchResponse::decode(&mut Reader::new(&body), FETCH_VERSION)
-            .expect("a Fetch response");
-        assert!(!response.has_error(), "{response:?}");
-
-        let mut advanced = Vec::new();
-        for partition in response
-            .responses
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-        {
-            if let Records::Bytes(records) = &partition.records
-                && !records.is_empty()
-            {
-                // The size limits are so high that a response has all committed records.
-                self.offsets
-                    .insert(partition.partition_index, partition.high_watermark);
-                self.consumed_bytes += records.len();
-                advanced.push(partition.partition_index);
-            }
-        }
-
-        self.session = self
-            .session
-            .map(|(_, epoch)| (response.session_id, epoch + 1));
-        let listed = match self.session {
-            Some(_) => advanced,
-            None => partitions_led_by(self.leader).collect(),
-        };
-        self.fetch(cluster, listed);
-    }
-
-    fn fetch(&mut self, cluster: &SteppedCluster, partitions: Vec<i32>) {
-        let partitions = partitions.into_iter().map(|partition| FetchPartition {
-            partition,
-            fetch_offset: self.offsets[&partition],
-            partition_max_bytes: 1 << 20,
-            ..FetchPartition::default()
-        });
-        let topic = FetchTopic {
-            topic: TOPIC.into(),
-            partitions: partitions.collect(),
-            ..FetchTopic::default()
-        };
-
-        let (session_id, session_epoch) = self.session.unwrap_or((0, -1));
-        let request = FetchRequest {
-            replica_id: -1,
-            max_wait_ms: 500,
-            min_bytes: 1,
-            max_bytes: 50 << 20,
-            session_id,
-            session_epoch,
-            topics: vec![topic],
-            ..FetchRequest::default()
-        };
-        self.response = cluster.send(self.leader, &request, FETCH_VERSION);
-    }
-}
-
-fn partitions_led_by(leader: i32) -> impl Iterator<Item = i32> + Clone {
-    (leader - 1..PARTITIONS).step_by(NODE_IDS.len())
-}
-
-/// Creates the topic, and waits until every node has opened all of its replicas.
-async fn create_topic(cluster: &mut SteppedCluster) {
-    let assignments = (0..PARTITIONS).map(|partition_index| {
-        let mut replicas = NODE_IDS;
-        replicas.rotate_left(partition_index.unsigned_abs() as usize % NODE_IDS.len());
-
-        CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: replicas.into(),
-            ..CreatableReplicaAssignment::default()
-        }
-    });
-    let topic = CreatableTopic {
-        name: TOPIC.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: assignments.collect(),
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        timeout_ms: 60_000,
-        ..CreateTopicsRequest::default()
-    };
-    cluster.send(NODE_IDS[0], &request, CREATE_TOPICS_VERSION);
-
-    let has_all_replicas = |cluster: &SteppedCluster| {
-        cluster
-            .nodes()
-            .iter()
-            .all(|node| node.partitions().len() == PARTITIONS as usize)
-    };
-    cluster.run_until("the replicas", has_all_replicas).await;
 }

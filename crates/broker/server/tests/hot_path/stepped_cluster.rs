@@ -1,6 +1,7 @@
 //! Three nodes without threads or sockets, on a clock that only the test advances. The same requests always cause the
 //! same work, however busy the machine is.
 
+use crate::copies;
 use crate::counting_disk::{CountingDisk, DiskCounters};
 use crate::node::START_TIME;
 use config::{NodeConfig, Properties};
@@ -44,9 +45,49 @@ const WAL_REGION_BYTES: u64 = 8 << 20;
 /// The body of a response, once it has arrived.
 pub(crate) type ResponseSlot = Arc<Mutex<Option<Vec<u8>>>>;
 
+/// What the nodes have done. It leaves out the work of the clients and of the simulated network.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Work {
+    /// Allocations and reallocations.
+    pub(crate) allocations: u64,
+    /// See [`copies`].
+    pub(crate) copied_values: u64,
+}
+
+impl Work {
+    fn count<T>(&mut self, step: impl FnOnce() -> T) -> T {
+        let allocations_before = counting_allocator::thread_allocations();
+        let copied_values_before = copies::thread_copied_values();
+
+        let result = step();
+
+        self.allocations += counting_allocator::thread_allocations() - allocations_before;
+        self.copied_values += copies::thread_copied_values() - copied_values_before;
+        result
+    }
+}
+
+/// The sender of a request, who waits for its response.
+enum Requester {
+    Client(ResponseSlot),
+    Node(ResponseCallback),
+}
+
+impl Requester {
+    fn deliver(self, body: Vec<u8>, work: &mut Work) {
+        match self {
+            Requester::Client(slot) => *slot.lock() = Some(body),
+            Requester::Node(on_response) => {
+                let response = Ok(body.into());
+                work.count(|| on_response(response));
+            }
+        }
+    }
+}
+
 /// The requests that have been sent and not yet delivered, each with its destination port.
 #[derive(Default)]
-struct Mailbox(Mutex<Vec<(u16, PeerRequest, ResponseCallback)>>);
+struct Mailbox(Mutex<Vec<(u16, PeerRequest, Requester)>>);
 
 impl fmt::Debug for Mailbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -56,7 +97,9 @@ impl fmt::Debug for Mailbox {
 
 impl PeerTransport for Mailbox {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
-        self.0.lock().push((to.port, request, on_response));
+        self.0
+            .lock()
+            .push((to.port, request, Requester::Node(on_response)));
     }
 
     fn watch_for_exit(&self, _address: &PeerAddress, _on_exit: PeerExitCallback) -> ExitWatchGuard {
@@ -72,14 +115,14 @@ struct Exchange {
     /// The fetch session, if any. Its requests get their responses in order, as they do on its connection.
     session: Option<i32>,
     response: Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>,
-    on_response: ResponseCallback,
+    requester: Requester,
 }
 
 /// A response on its way over a long link.
 struct DelayedResponse {
     arrives_at_ms: u64,
     body: Vec<u8>,
-    on_response: ResponseCallback,
+    requester: Requester,
 }
 
 pub(crate) struct SteppedCluster {
@@ -88,8 +131,10 @@ pub(crate) struct SteppedCluster {
     /// The requests that client listeners have received, from clients and from followers. Each one costs system calls
     /// to send and receive it, and the same again for its response.
     pub(crate) requests: u64,
-    /// The allocations of request handlers, replica fetchers and commits.
-    pub(crate) allocations: u64,
+    /// The work of request handlers, replication and commits.
+    pub(crate) work: Work,
+    /// All other work: housekeeping, the flushers, and the metadata quorum.
+    pub(crate) background_work: Work,
     /// The nodes whose disks complete no sync.
     pub(crate) stalled_nodes: Vec<i32>,
     /// Whether Produce responses wait, as they do behind an earlier response on their connection.
@@ -112,6 +157,10 @@ pub(crate) struct SteppedCluster {
 impl SteppedCluster {
     /// Starts three combined nodes, and waits until they serve clients. Tokio's clock must be paused.
     pub(crate) async fn start(name: &str) -> SteppedCluster {
+        SteppedCluster::start_with_wal(name, WAL_REGION_BYTES).await
+    }
+
+    pub(crate) async fn start_with_wal(name: &str, wal_region_bytes: u64) -> SteppedCluster {
         let clock = Arc::new(ManualClock::default());
         let disk = Arc::new(DiskCounters::default());
         let mailbox = Arc::new(Mailbox::default());
@@ -134,7 +183,7 @@ impl SteppedCluster {
                 )),
                 startup_runner: Arc::new(SequentialExecutor),
                 seed: id.unsigned_abs().into(),
-                wal_half_bytes: WAL_REGION_BYTES,
+                wal_half_bytes: wal_region_bytes,
                 memory_usage: || None,
                 ..NodeEnvironment::real()
             };
@@ -148,7 +197,8 @@ impl SteppedCluster {
         let mut cluster = SteppedCluster {
             disk,
             requests: 0,
-            allocations: 0,
+            work: Work::default(),
+            background_work: Work::default(),
             stalled_nodes: Vec::new(),
             holds_produce_responses: false,
             round_trip_ms: 0,
@@ -185,15 +235,12 @@ impl SteppedCluster {
             PeerRequest::new(request, version, Duration::MAX).expect("the request should encode");
 
         let slot = ResponseSlot::default();
-        let same_slot = Arc::clone(&slot);
-        let on_response: ResponseCallback = Box::new(move |body| {
-            *same_slot.lock() = Some(body.expect("the network never fails").to_vec());
-        });
+        let requester = Requester::Client(Arc::clone(&slot));
 
         self.mailbox
             .0
             .lock()
-            .push((port(CLIENT_PORT_BASE, node), request, on_response));
+            .push((port(CLIENT_PORT_BASE, node), request, requester));
         slot
     }
 
@@ -215,6 +262,18 @@ impl SteppedCluster {
         panic!("timed out waiting for {goal}");
     }
 
+    /// Runs the nodes without clients until `ms` after their start.
+    pub(crate) async fn idle_until(&mut self, ms: u64) {
+        assert!(self.now_ms <= ms, "{} ms have already passed", self.now_ms);
+
+        while self.now_ms < ms {
+            let until_housekeeping_ms = HOUSEKEEPING_INTERVAL_MS - self.ms_since_housekeeping;
+            self.advance(until_housekeeping_ms.min(ms - self.now_ms))
+                .await;
+            self.run_until_idle();
+        }
+    }
+
     /// Lets time pass, and runs the periodic tasks if they are due.
     pub(crate) async fn advance(&mut self, ms: u64) {
         self.clock.advance(ms);
@@ -223,15 +282,15 @@ impl SteppedCluster {
         self.now_ms += ms;
         let has_arrived = |response: &mut DelayedResponse| response.arrives_at_ms <= self.now_ms;
         while let Some(response) = self.delayed_responses.pop_front_if(has_arrived) {
-            (response.on_response)(Ok(response.body.into()));
+            response.requester.deliver(response.body, &mut self.work);
         }
 
         self.ms_since_housekeeping += ms;
         if self.ms_since_housekeeping >= HOUSEKEEPING_INTERVAL_MS {
             self.ms_since_housekeeping = 0;
-            self.nodes
-                .iter_mut()
-                .for_each(SteppedNode::run_housekeeping);
+            for node in &mut self.nodes {
+                self.background_work.count(|| node.run_housekeeping());
+            }
         }
     }
 
@@ -242,12 +301,12 @@ impl SteppedCluster {
             has_progressed |= self.deliver_responses();
 
             for (node, id) in self.nodes.iter_mut().zip(NODE_IDS) {
-                node.step_quorum();
-                has_progressed |= node.publish_metadata();
-                has_progressed |= count_allocations(&mut self.allocations, || node.run_tasks());
+                self.background_work.count(|| node.step_quorum());
+                has_progressed |= self.background_work.count(|| node.publish_metadata());
+                has_progressed |= self.work.count(|| node.run_tasks());
 
                 if !self.stalled_nodes.contains(&id) {
-                    has_progressed |= count_allocations(&mut self.allocations, || commit(node));
+                    has_progressed |= self.work.count(|| commit(node));
                 }
             }
 
@@ -259,10 +318,12 @@ impl SteppedCluster {
 
     /// Returns whether there was a request.
     fn deliver_requests(&mut self) -> bool {
-        let requests = std::mem::take(&mut *self.mailbox.0.lock());
+        // The mailbox keeps its capacity, so that it does not allocate while a node sends.
+        let mut requests = Vec::new();
+        requests.append(&mut self.mailbox.0.lock());
         let has_requests = !requests.is_empty();
 
-        for (port, request, on_response) in requests {
+        for (port, request, requester) in requests {
             let frame = request
                 .encode_frame(0, "gate")
                 .expect("the request should encode");
@@ -271,9 +332,7 @@ impl SteppedCluster {
                 .entry(port)
                 .or_insert_with(|| connect(&mut self.nodes, port));
 
-            let response = match count_allocations(&mut self.allocations, || {
-                connection.send_frame(&frame[4..])
-            }) {
+            let response = match self.work.count(|| connection.send_frame(&frame[4..])) {
                 Reply::Ready(outgoing) => Box::pin(std::future::ready(Some(outgoing))),
                 Reply::Deferred(pending) => pending,
                 other => panic!("unexpected reply to {:?}: {other:?}", request.key),
@@ -286,7 +345,7 @@ impl SteppedCluster {
                 version: request.version,
                 session: fetch_session(&request),
                 response,
-                on_response,
+                requester,
             });
         }
 
@@ -316,13 +375,14 @@ impl SteppedCluster {
                 )
             };
 
-            match count_allocations(&mut self.allocations, poll) {
+            match self.work.count(poll) {
                 Poll::Pending => self.exchanges.push(exchange),
                 Poll::Ready(None) => {
                     panic!("the node abandoned its response to {:?}", exchange.key)
                 }
                 Poll::Ready(Some(outgoing)) => {
                     let body = response_body(&outgoing, exchange.key, exchange.version);
+                    self.work.count(|| drop(outgoing));
                     self.respond(exchange, body);
                 }
             }
@@ -332,16 +392,18 @@ impl SteppedCluster {
     }
 
     fn respond(&mut self, exchange: Exchange, body: Vec<u8>) {
+        self.work.count(|| drop(exchange.response));
+
         let is_from_fetcher = exchange.port < CONTROLLER_PORT_BASE
             && matches!(exchange.key, ApiKey::Fetch | ApiKey::ApiVersions);
         if !is_from_fetcher || self.round_trip_ms == 0 {
-            return (exchange.on_response)(Ok(body.into()));
+            return exchange.requester.deliver(body, &mut self.work);
         }
 
         self.delayed_responses.push_back(DelayedResponse {
             arrives_at_ms: self.now_ms + self.round_trip_ms,
             body,
-            on_response: exchange.on_response,
+            requester: exchange.requester,
         });
     }
 }
@@ -353,14 +415,6 @@ fn fetch_session(request: &PeerRequest) -> Option<i32> {
 
     let fetch = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
     Some(fetch.expect("the request should decode").session_id).filter(|id| *id != 0)
-}
-
-fn count_allocations<T>(total: &mut u64, work: impl FnOnce() -> T) -> T {
-    let before = counting_allocator::thread_allocations();
-    let result = work();
-
-    *total += counting_allocator::thread_allocations() - before;
-    result
 }
 
 /// Runs one group commit. Returns false if none was due.
