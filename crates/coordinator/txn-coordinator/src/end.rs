@@ -153,7 +153,7 @@ impl TransactionShardState {
     ) {
         if entry.state != State::Ongoing {
             // The client aborts a transaction that never started. It has no partitions, and so needs no markers.
-            entry.started_at = now.wall;
+            entry.started_at = now.cluster().stamp;
             entry.partitions.clear();
         }
 
@@ -162,6 +162,7 @@ impl TransactionShardState {
             TransactionOutcome::Commit => State::PrepareCommit,
             TransactionOutcome::Abort => State::PrepareAbort,
         };
+        entry.times_out_at = None;
         entry.pending_markers = entry.partitions.clone();
         entry.retry_markers_at = None;
 

@@ -2,7 +2,7 @@
 
 use crate::record::TransactionalId;
 use crate::requests::WaitingTxnRequest;
-use coordinator_core::{ProducerIdAndEpoch, TransactionOutcome};
+use coordinator_core::{CurrentTime, ProducerIdAndEpoch, TransactionOutcome};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,8 @@ use types::{MonotonicTime, ProducerEpoch, ProducerId, Timestamp};
 /// The highest epoch that a producer may write with. It is one below the maximum, because the maximum epoch is reserved
 /// for fencing. A producer that reaches this epoch gets a new producer ID for its next transaction.
 const MAX_USABLE_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+/// The most by which one wrong clock can differ from the cluster's time without being corrected.
+const CLOCK_TOLERANCE_MS: i64 = 30_000;
 
 /// The transaction state of a transactional ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,13 +117,15 @@ pub struct TransactionMetadata {
     pub partitions: Partitions,
     /// The time of the last update.
     pub updated_at: Timestamp,
-    /// When the transaction started, or `NONE` before the first transaction.
+    /// When the transaction started by the cluster's time, or `NONE` before the first transaction.
     pub started_at: Timestamp,
     /// The `transaction.version` that the client used in its last transaction.
     pub client_version: i16,
     /// The producer epoch before the last bump, kept to recognize a retry from a client that missed the response.
     /// `NONE` if no client may retry with the old epoch. Not persisted.
     pub(crate) last_epoch: ProducerEpoch,
+    /// When the transaction times out, if it is open. Not persisted.
+    pub(crate) times_out_at: Option<MonotonicTime>,
     /// The partitions whose marker write is not yet acknowledged.
     pub(crate) pending_markers: Partitions,
     /// When to retry the failed marker writes.
@@ -144,6 +148,7 @@ impl TransactionMetadata {
             started_at: Timestamp::NONE,
             client_version: 0,
             last_epoch: ProducerEpoch::NONE,
+            times_out_at: None,
             pending_markers: Partitions::new(),
             retry_markers_at: None,
             waiting_requests: Vec::new(),
@@ -303,10 +308,19 @@ impl TransactionMetadata {
         (is_incomplete && self.started_at != Timestamp::NONE).then_some(self.started_at)
     }
 
-    /// Returns when the open transaction times out, if there is one.
-    pub(crate) fn times_out_at(&self) -> Option<Timestamp> {
-        (self.state == State::Ongoing)
-            .then(|| self.started_at.plus_millis(i64::from(self.timeout_ms)))
+    /// Sets the timeout of a transaction that was open when the log was loaded.
+    ///
+    /// Only the stored start time tells its age, and another clock wrote that. The age is therefore the least that the
+    /// clocks allow, so the timeout can be late, by at most its own length, but not early.
+    pub(crate) fn resume_timeout(&mut self, now: CurrentTime) {
+        if self.state != State::Ongoing {
+            return;
+        }
+
+        let apparent_age_ms = now.cluster().expiry.millis_since(self.started_at);
+        let age_ms = apparent_age_ms.saturating_sub(CLOCK_TOLERANCE_MS).max(0);
+        let remaining_ms = i64::from(self.timeout_ms).saturating_sub(age_ms).max(0);
+        self.times_out_at = Some(now.monotonic.plus_millis(remaining_ms));
     }
 }
 

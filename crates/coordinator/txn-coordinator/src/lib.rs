@@ -19,6 +19,7 @@
 //! - A producer's epoch only increases, unless its producer ID changes.
 //! - Markers are requested only after the outcome is committed to the log.
 //! - No transaction starts until all markers of the previous one are written.
+//! - An open transaction times out by the monotonic clock, so one wrong wall clock never aborts it early.
 //!
 //! This crate does no I/O and uses no threads or clocks.
 
@@ -203,6 +204,12 @@ impl TransactionShardState {
             assert_valid_change(id, previous, &entry);
         }
 
+        assert_eq!(
+            entry.times_out_at.is_some(),
+            entry.state == State::Ongoing,
+            "the transaction of {id} must have a timeout exactly while it is open"
+        );
+
         // Use record version 1 for a transaction that uses the KIP-890 protocol, even if `transaction.version` has
         // since been downgraded. Record version 0 cannot store the next producer ID, and cannot indicate that the epoch
         // was bumped.
@@ -222,23 +229,8 @@ impl TransactionShardState {
     }
 
     /// Schedules the timeout of an open transaction.
-    fn schedule_timeout(
-        &mut self,
-        now: CurrentTime,
-        id: &TransactionalId,
-        effects: &mut Effects<TransactionShardState>,
-    ) {
-        let Some(entry) = self.entries.get_mut(id) else {
-            return;
-        };
-
-        // Cap the start time at the current time. It can be in the future if the clock was set back or if the previous
-        // coordinator's clock was ahead.
-        entry.started_at = entry.started_at.min(now.wall);
-
-        if let Some(times_out_at) = entry.times_out_at() {
-            let remaining_ms = times_out_at.millis_since(now.wall).max(0);
-            let deadline = now.monotonic.plus_millis(remaining_ms);
+    fn schedule_timeout(&self, id: &TransactionalId, effects: &mut Effects<TransactionShardState>) {
+        if let Some(deadline) = self.entries.get(id).and_then(|entry| entry.times_out_at) {
             effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
         }
     }
@@ -256,8 +248,8 @@ impl TransactionShardState {
             return;
         };
 
-        if let Some(times_out_at) = entry.times_out_at()
-            && times_out_at <= now.wall
+        if let Some(times_out_at) = entry.times_out_at
+            && times_out_at <= now.monotonic
         {
             let timed_out = TimedOutTransaction {
                 id: Arc::clone(id),
@@ -287,7 +279,7 @@ impl TransactionShardState {
         if let Some(deadline) = request_deadlines.chain(entry.retry_markers_at).min() {
             effects.schedule_timer(Timer::Id(TransactionalId::clone(id)), deadline);
         }
-        self.schedule_timeout(now, id, effects);
+        self.schedule_timeout(id, effects);
     }
 
     /// Counts a transaction that has timed out, and keeps it to be reported unless too many are waiting for that.
@@ -325,9 +317,13 @@ impl StateMachine for TransactionShardState {
     fn end_transaction(&mut self, _: ProducerId, _: TransactionOutcome) {}
 
     fn on_loaded(&mut self, now: CurrentTime, effects: &mut Effects<Self>) {
+        for entry in self.entries.values_mut() {
+            entry.resume_timeout(now);
+        }
+
         let ids: Vec<TransactionalId> = self.entries.keys().cloned().collect();
         for id in ids {
-            self.schedule_timeout(now, &id, effects);
+            self.schedule_timeout(&id, effects);
             match self.entries[&id].pending_markers(&id) {
                 Some(markers) if markers.partitions.is_empty() => {
                     self.complete_transaction(now, &id, effects)

@@ -30,7 +30,7 @@ impl ListTransactionsFilter {
             return true;
         };
         entry.started_at != Timestamp::NONE
-            && now.wall.millis_since(entry.started_at) > min_duration_ms
+            && now.cluster().stamp.millis_since(entry.started_at) > min_duration_ms
     }
 }
 

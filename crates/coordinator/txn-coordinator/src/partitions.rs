@@ -46,7 +46,7 @@ impl TransactionShardState {
         if has_new_partitions && !add.verify_only {
             let entry = with_partitions(entry.clone(), now, &add);
             self.store_entry(&add.id, entry, effects);
-            self.schedule_timeout(now, &add.id, effects);
+            self.schedule_timeout(&add.id, effects);
             codes.fill(ErrorCode::None);
         }
 
@@ -140,7 +140,8 @@ fn with_partitions(
     add: &AddPartitionsParams,
 ) -> TransactionMetadata {
     if entry.state != State::Ongoing {
-        entry.started_at = now.wall;
+        entry.started_at = now.cluster().stamp;
+        entry.times_out_at = Some(now.monotonic.plus_millis(i64::from(entry.timeout_ms)));
         entry.partitions.clear();
     }
 

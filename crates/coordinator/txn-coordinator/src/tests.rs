@@ -501,6 +501,8 @@ fn producer_can_recover_after_its_transaction_times_out() {
         world.advance_time(30_000);
         if reloads {
             world.reload();
+            // The new coordinator allows for the difference between the clocks.
+            world.advance_time(30_000);
         }
         world.advance_time(29_999);
         assert_eq!(world.state(), State::Ongoing);
@@ -555,6 +557,63 @@ fn transaction_times_out_after_clock_is_set_back() {
         world.advance_time(1);
         world.advance_time(60_000);
         assert_eq!(world.state(), State::PrepareAbort);
+    }
+}
+
+/// Sets this node's clock `error_ms` away from the time on which the cluster agrees.
+fn set_clock_error(world: &mut TxnFixture, error_ms: i64) {
+    let agreed = world.now.cluster();
+    world.now.wall = agreed.stamp.plus_millis(error_ms);
+    world.now.correction = coordinator_core::ClockCorrection::between(world.now.wall, agreed);
+}
+
+/// Checks that the open transaction times out in exactly `ms`.
+fn assert_times_out_in(world: &mut TxnFixture, ms: i64) {
+    world.advance_time(ms - 1);
+    assert_eq!(world.state(), State::Ongoing);
+    world.advance_time(1);
+    assert_eq!(world.state(), State::PrepareAbort);
+}
+
+/// Regression test: adding a partition derived the remaining time from the wall clock again.
+#[test]
+fn clock_that_jumps_ahead_does_not_shorten_a_transaction() {
+    let mut world = TxnFixture::new(2);
+    let txn = world.init_producer_id("tx", None).unwrap();
+    world.add_partitions(txn, &[("t", 0)]).unwrap();
+    world.advance_time(10_000);
+
+    world.now.wall = world.now.wall.plus_millis(3_600_000);
+    world.add_partitions(txn, &[("t", 1)]).unwrap();
+    assert_times_out_in(&mut world, 50_000);
+}
+
+#[test]
+fn one_wrong_clock_does_not_shorten_a_transaction_after_a_failover() {
+    let hour = 3_600_000;
+    for (old_error_ms, new_error_ms) in [(-hour, 0), (0, hour)] {
+        let mut world = TxnFixture::new(2);
+        world.advance_time(hour);
+        let txn = world.init_producer_id("tx", None).unwrap();
+        set_clock_error(&mut world, old_error_ms);
+        world.add_partitions(txn, &[("t", 0)]).unwrap();
+
+        set_clock_error(&mut world, new_error_ms);
+        world.reload();
+        assert_times_out_in(&mut world, 60_000);
+    }
+}
+
+#[test]
+fn failover_counts_the_age_of_a_transaction_beyond_the_tolerance_of_clocks() {
+    for (apparent_age_ms, remaining_ms) in [(30_000, 60_000), (50_000, 40_000), (89_000, 1_000)] {
+        let mut world = TxnFixture::new(2);
+        let txn = world.init_producer_id("tx", None).unwrap();
+        world.add_partitions(txn, &[("t", 0)]).unwrap();
+
+        world.now.wall = world.now.wall.plus_millis(apparent_age_ms);
+        world.reload();
+        assert_times_out_in(&mut world, remaining_ms);
     }
 }
 

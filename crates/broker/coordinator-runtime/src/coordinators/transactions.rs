@@ -99,7 +99,8 @@ impl TransactionCoordinator {
             metrics.ids.set(state, count);
         }
 
-        let now = self.clock.own_wall_time();
+        let wall = self.clock.own_wall_time();
+        let now = self.clock.time_at(self.clock.monotonic(), wall).stamp;
         let mut oldest_start = now;
         self.collect_metrics(|transactions| {
             let starts = transactions

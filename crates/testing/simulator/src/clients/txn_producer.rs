@@ -288,8 +288,8 @@ impl SimTxnProducer {
     /// Checks that a transaction failure is justified: the transaction timed out, or the producer was fenced.
     fn check_failure_is_expected(&self, cx: &mut SimClientContext<'_>, code: i16) {
         let Some(current) = &self.current else { return };
-        // The coordinator measures the transaction timeout with its wall clock. The transaction may therefore time out
-        // early by as much as the largest forward clock jump, even if the clock has since jumped back.
+        // A new coordinator derives the transaction's age from the cluster's time. If most clocks have jumped ahead, it
+        // may therefore time out early by as much as the largest forward jump.
         let latest = cx.now.plus_millis(
             cx.model
                 .clock_jumps
