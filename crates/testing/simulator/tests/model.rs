@@ -232,3 +232,15 @@ fn group_model_detects_invalid_committed_offsets_and_double_assignment() {
         [true, true, false]
     );
 }
+
+/// Regression test: a group without offsets was deleted, and its successor's generation 1 counted as the same one.
+#[test]
+fn group_model_compares_generations_only_in_a_group_that_cannot_be_deleted() {
+    let mut groups = ConsumerGroupsModel::default();
+    let (commit, _) = groups.on_commit_sent("crew", "alpha", 0, 0, 1);
+    assert!(groups.record_assignment("crew", 1, 0, "a").is_err());
+
+    groups.on_commit_acked(&commit, 2);
+    assert!(groups.record_assignment("crew", 1, 0, "a").is_ok());
+    assert!(!groups.has_offset("solo"));
+}

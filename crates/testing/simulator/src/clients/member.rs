@@ -222,6 +222,14 @@ impl Member {
         }
     }
 
+    /// Commits an offset from outside the group, which keeps the coordinator from deleting it when it is empty.
+    fn send_first_commit(&mut self, cx: &mut SimClientContext<'_>) {
+        let (handle, tag) = cx.model.groups.on_commit_sent(GROUP, TOPIC, 0, 0, cx.step);
+        let request = offset_commit_request(GROUP, (-1, ""), 0, 0, &tag);
+        self.in_flight
+            .send(cx, COMMIT_VERSION, &request, SentRequest::Commit(handle));
+    }
+
     fn send_join_group(&mut self, cx: &mut SimClientContext<'_>) {
         let request = JoinGroupRequest {
             group_id: Cow::Borrowed(GROUP),
@@ -409,6 +417,7 @@ impl Client for Member {
             return;
         }
         match std::mem::replace(&mut self.state, State::Unjoined) {
+            State::Unjoined if !cx.model.groups.has_offset(GROUP) => self.send_first_commit(cx),
             State::Unjoined | State::Joining | State::Syncing => self.send_join_group(cx),
             State::Joined(generation, assignments) => {
                 self.send_sync_group(cx, generation, &assignments)

@@ -164,7 +164,18 @@ impl ConsumerGroupsModel {
         Ok(())
     }
 
-    /// Records a partition assignment. Fails if another member owns the partition in the same generation.
+    /// Returns whether a commit of the group has been acknowledged. Until then, the coordinator may delete the group
+    /// whenever it is empty, and the next group of that name starts at generation 1 again.
+    pub(crate) fn has_offset(&self, group: &str) -> bool {
+        self.commits
+            .iter()
+            .filter(|((name, ..), _)| name == group)
+            .flat_map(|(_, commits)| commits)
+            .any(|commit| commit.acked_step.is_some())
+    }
+
+    /// Records a partition assignment. Fails if another member owns the partition in the same generation, or if the
+    /// group has no offset, without which its generations are not unique.
     pub(crate) fn record_assignment(
         &mut self,
         group: &str,
@@ -172,6 +183,12 @@ impl ConsumerGroupsModel {
         partition: i32,
         member: &str,
     ) -> Result<(), String> {
+        if !self.has_offset(group) {
+            return Err(format!(
+                "group {group}: {member} has joined before the group had an offset"
+            ));
+        }
+
         let owner = self
             .owners
             .entry((group.to_owned(), generation, partition))
