@@ -7,7 +7,6 @@ use crate::clients::{self, Fetcher, Topic};
 use crate::copies::{self, MARKED_VALUE};
 use crate::node::START_TIME;
 use crate::stepped_cluster::{NODE_IDS, ResponseSlot, SteppedCluster};
-use partition_log::WAL_REGION_BYTES;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::VecDeque;
 use types::{ProducerEpoch, ProducerId};
@@ -23,8 +22,9 @@ const MAX_IN_FLIGHT: usize = 5;
 /// With the default settings, a checkpoint pass and an ISR check are both due 60 s after the nodes have started.
 const LOAD_STARTS_AT_MS: u64 = 59_700;
 const WARM_UP_MS: usize = 200;
-/// Long enough for a checkpoint of the high watermarks, and for the retirement of a region of the write-ahead log.
-const MEASURED_MS: usize = 5_000;
+const MEASURED_MS: usize = 3_000;
+/// Half of the size in production, so that a region is retired during the measurement.
+const WAL_REGION_BYTES: u64 = partition_log::WAL_REGION_BYTES / 2;
 
 /// The fraction by which a cost may differ from its expected value.
 const TOLERANCE: f64 = 0.05;
@@ -45,8 +45,8 @@ struct Cost {
 async fn locks_allocations_and_copies_per_batch() {
     let expected = Cost {
         locks: 35.0,
-        allocations: 20.2,
-        copies: 16.6,
+        allocations: 20.4,
+        copies: 15.8,
     };
 
     // The nodes' tasks are polled many times without a yield, which would exhaust the budget of the test's task.
