@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use thalweg_partition_log::{
-    CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, Log, LogConfig,
-    LogOptions, OpenMode, ReadError,
+    CleanedSegment, CleaningPlan, CompactionRun, CompactionThrottle, DelayedDeletion, Disk,
+    DiskError, FaultyMemDisk, KeyMapConfig, Log, LogConfig, LogOptions, OpenMode, ReadError,
 };
 use types::{LeaderEpoch, MonotonicTime, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
@@ -244,9 +244,9 @@ fn run_cleaner(disk: &Arc<FaultyMemDisk>, log: &mut Log, now: Timestamp) -> bool
 /// Swaps in a segment. Depending on the log's size, either prepares the swap as a node does, or leaves the syncs to it.
 fn swap_in(
     log: &mut Log,
-    plan: &partition_log::CleaningPlan,
-    segment: partition_log::CleanedSegment,
-) -> Result<partition_log::DelayedDeletion, partition_log::DiskError> {
+    plan: &CleaningPlan,
+    segment: CleanedSegment,
+) -> Result<DelayedDeletion, DiskError> {
     let end = log.log_end();
 
     let mut unlisting = None;
