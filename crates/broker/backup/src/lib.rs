@@ -29,10 +29,9 @@ pub use names::{
     records_dir, unused_chunks,
 };
 pub use ownership::{Heartbeat, InstanceId, Ownership, OwnershipStatus};
-pub use recovery::{RecoveredLog, current_backups};
+pub use recovery::{LastTransaction, RecoveredLog, current_backups};
 pub use retention::{Expiry, RETENTION_CONFIGS, retention_defaults};
 pub use selection::{AclChanges, SelectedTopic, SelectionError, acl_changes};
-pub use transactions::LastTransaction;
 
 #[cfg(test)]
 mod tests;

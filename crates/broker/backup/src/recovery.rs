@@ -2,7 +2,6 @@
 
 use crate::format::{Backup, PartitionBackup, RecordChunk, TopicBackup};
 use crate::names::BackupName;
-use crate::transactions::LastTransaction;
 use remote_log::{LeaderEpochHistory, RemoteLog, RemoteLogMetadataEvent, RemoteSegment};
 use std::collections::BTreeSet;
 use types::{LeaderEpoch, Offset};
@@ -20,6 +19,18 @@ pub struct RecoveredLog {
     pub chunks: Vec<RecordChunk>,
     /// The latest transaction in these records. Only reading the objects reveals it.
     pub last_transaction: LastTransaction,
+}
+
+/// The latest transaction in a restored log. The variants are ordered by time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LastTransaction {
+    /// The log has none.
+    #[default]
+    None,
+    /// It ended at this time, in milliseconds since the Unix epoch by a broker's clock.
+    EndedAt(i64),
+    /// The restore aborts it, although it may be committed in another partition.
+    Open,
 }
 
 impl RecoveredLog {

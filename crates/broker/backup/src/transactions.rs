@@ -5,21 +5,9 @@
 
 use crate::capture::SCHEMAS_TOPIC;
 use crate::format::Backup;
-use crate::recovery::RecoveredLog;
+use crate::recovery::{LastTransaction, RecoveredLog};
 use std::collections::BTreeMap;
 use types::Uuid;
-
-/// The latest transaction in a restored log. The variants are ordered by time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LastTransaction {
-    /// The log has none.
-    #[default]
-    None,
-    /// It ended at this time, in milliseconds since the Unix epoch by a broker's clock.
-    EndedAt(i64),
-    /// The restore aborts it, although it may be committed in another partition.
-    Open,
-}
 
 impl Backup {
     /// Returns the names of the partitions that have a transaction which may be incomplete in the recovered `logs`.
