@@ -25,7 +25,7 @@ jobs:
       - uses: ./.github/actions/test-runtimes
       - run: .ci/run
 
-  # The other tests need Linux. See "What was tested" in docs/book/macos-and-windows.md.
+  # The other tests need Linux. See "macOS and Windows" in docs/internals/evidence.md.
   macos:
     runs-on: macos-15
     timeout-minutes: 60

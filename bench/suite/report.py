@@ -9,7 +9,7 @@ from results import ROOT, Results
 from sizing import capacity_model
 
 PUBLISHED_DIR = ROOT / "docs/bench"
-GENERATED_FILES = ["docs/bench", "README.md", "docs/book/performance.md", "docs/book/sizing.md"]
+GENERATED_FILES = ["docs/bench", "README.md", "docs/book/sizing.md"]
 SUMMARY_SYSTEMS = ["thalweg", "kafka-fsync", "thalweg-pagecache", "kafka"]
 SUMMARY_ROWS = [
     ("keyed", "cores", "CPU, 50,000 keyed records/s on 200 partitions", "cores"),
@@ -131,7 +131,7 @@ def results_page(results: Results) -> str:
 
 
 def summary(results: Results, page: str) -> str:
-    """Returns the rows that the README and the guide quote. `page` is their path to the results page."""
+    """Returns the rows that the README quotes. `page` is its path to the results page."""
 
     def cell(case: str, system: str, metric: str, unit: str) -> str:
         is_measured = results.values(case, system, metric)
@@ -162,7 +162,6 @@ def render_pages(results: Results) -> dict[Path, str]:
     if directory == PUBLISHED_DIR:
         for name, block, content in [
             ("README.md", "the benchmark summary", summary(results, "docs/bench/README.md")),
-            ("docs/book/performance.md", "the benchmark summary", summary(results, "../bench/README.md")),
             ("docs/book/sizing.md", "the partition costs", partition_summary(results)),
             ("docs/book/sizing.md", "the capacity model", capacity_model(results)),
         ]:

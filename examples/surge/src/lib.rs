@@ -105,10 +105,10 @@ mod tests {
 
     #[test]
     fn sql_in_guide_matches_surge_sql_file() {
-        let page = include_str!("../../../docs/book/sql.md");
+        let page = include_str!("../../../docs/book/ksqldb.md");
         assert!(
             page.contains(super::TOPOLOGY_SQL.trim()),
-            "the statements in docs/book/sql.md differ from surge.sql"
+            "the statements in docs/book/ksqldb.md differ from surge.sql"
         );
     }
 

@@ -472,7 +472,7 @@ mod tests {
 
     #[test]
     fn console_documentation_lists_every_endpoint() {
-        let guide = include_str!("../../../../docs/book/console.md");
+        let guide = include_str!("../../../../docs/internals/console.md");
         for (method, path) in routes().endpoints().iter().map(Endpoint::method_and_path) {
             assert!(
                 guide.contains(&format!("| `{method} {path}` |")),

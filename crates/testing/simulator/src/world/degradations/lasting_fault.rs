@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use types::{Clock, MonotonicTime, Offset, TopicIdPartition};
 
 /// The time within which the health check must notice a blocked partition, in milliseconds. With the timeouts of the
-/// simulated nodes, the longest of the times in `docs/book/recovery.md` is that of a lagging controller.
+/// simulated nodes, the longest of the times in `docs/internals/health.md` is that of a lagging controller.
 const DETECTION_MS: i64 = 3_500;
 /// The time that a fault may take to block a partition, in milliseconds.
 const ONSET_MS: i64 = 1_000;
