@@ -62,9 +62,26 @@ impl TransactionShardState {
         let reply = match checked {
             Ok(EndTxnValidation::EndsTransaction) => Ok(self.prepare_end(now, end, effects)),
             Ok(EndTxnValidation::Retry) => Ok(self.respond_to_retry(end, effects)),
-            Err(error) => Err(error),
+            Err(error) => {
+                if error.code == ErrorCode::InvalidTxnState {
+                    self.confirm_entry(&end.id, effects);
+                }
+                Err(error)
+            }
         };
         effects.reply(ticket, reply);
+    }
+
+    /// Writes an entry again, so that the next reply waits for a commit. A coordinator that has been replaced without
+    /// knowing it has missed the start of the transaction, and must not fail the producer for that.
+    fn confirm_entry(
+        &mut self,
+        id: &TransactionalId,
+        effects: &mut Effects<TransactionShardState>,
+    ) {
+        let entry = self.entries[id].clone();
+
+        self.store_entry(id, entry, effects);
     }
 
     /// Starts to end the transaction, and returns the producer ID and epoch for the next one. Changes nothing if the

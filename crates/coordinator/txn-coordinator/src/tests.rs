@@ -921,3 +921,16 @@ fn transaction_is_incomplete_until_its_markers_are_written() {
     world.ack_all_markers();
     assert_eq!(incomplete_since(&mut world), None);
 }
+
+/// Regression test from the simulator: a replaced coordinator failed the commit of a transaction that it had missed.
+#[test]
+fn commit_of_an_unknown_transaction_is_rejected_only_after_a_write() {
+    let mut world = TxnFixture::new(2);
+    let txn = world.init_producer_id("tx", None).unwrap();
+    let records_before = world.log.len();
+
+    let result = world.end_txn(txn, TransactionOutcome::Commit, 2);
+
+    assert_eq!(result, Err(ErrorCode::InvalidTxnState));
+    assert_eq!(world.log.len(), records_before + 1);
+}
