@@ -5,16 +5,19 @@ use super::Log;
 use super::corruption::read_error_to_log_error;
 use super::files::SegmentFileListing;
 use crate::TxnEntry;
-use crate::error::{DiskError, LogError};
+use crate::error::{DiskError, LogError, ReadError};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::LocatedBatch;
 use crate::txn_index_checksum::TxnIndexChecksum;
+use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 /// The end of an offset range that has no upper bound.
 pub(super) const NO_END: Offset = Offset(i64::MAX);
+/// The number of batch headers that a replay reads in one scan. A scan for each would read small batches many times.
+const MAX_HEADERS_PER_SCAN: usize = 1_024;
 
 impl Log {
     /// Removes the transaction indexes of the segments that start at or after `untrusted`. After a crash,
@@ -179,6 +182,7 @@ impl Log {
             .locate_by_offset(disk.as_ref(), &dir, offsets.start)
             .map_err(to_log_error)?;
 
+        let mut upcoming = VecDeque::new();
         while let Some(batch) = next {
             let header = batch.header;
             let marker = self.read_if_marker(segment_index, &batch)?;
@@ -200,13 +204,44 @@ impl Log {
             if header.next_offset() >= offsets.end {
                 break;
             }
-            next = self.segments[segment_index]
-                .scan_for_batch(disk.as_ref(), &dir, batch.end_position(), |_| true)
-                .map_err(to_log_error)?;
+
+            if upcoming.is_empty() {
+                upcoming = self
+                    .read_batch_headers(segment_index, batch.end_position(), offsets.end)
+                    .map_err(to_log_error)?;
+            }
+            next = upcoming.pop_front();
         }
 
         self.segments[segment_index].release_resources();
         Ok(aborted)
+    }
+
+    /// Returns the next batches of a segment from `position`, up to the one that reaches offset `end`.
+    fn read_batch_headers(
+        &mut self,
+        segment_index: usize,
+        mut position: u64,
+        end: Offset,
+    ) -> Result<VecDeque<LocatedBatch>, ReadError> {
+        let segment = &mut self.segments[segment_index];
+        let mut batches = VecDeque::new();
+
+        segment.scan_for_batch(
+            self.disk.as_ref(),
+            &self.partition_dir,
+            position,
+            |header| {
+                batches.push_back(LocatedBatch {
+                    position,
+                    header: *header,
+                });
+                position += header.size as u64;
+
+                batches.len() == MAX_HEADERS_PER_SCAN || header.next_offset() >= end
+            },
+        )?;
+        Ok(batches)
     }
 
     /// Returns the bytes of `batch` if it is a transaction marker, and otherwise none. The header of any other batch

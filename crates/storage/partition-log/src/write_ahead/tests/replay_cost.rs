@@ -112,3 +112,23 @@ fn replay_reads_each_segment_once_and_with_few_calls() {
         }
     }
 }
+
+/// Regression test: the replay of the producer state read 4 KiB for each batch.
+#[test]
+fn recovery_reads_each_small_batch_only_a_few_times() {
+    let (disk, segment_bytes) = disk_with_small_writes();
+    replay(&disk, Path::new("/d")).unwrap();
+    let counted = Arc::new(Counted {
+        inner: disk,
+        io: Arc::default(),
+    });
+
+    for index in 0..LOGS {
+        let options = log_options(format!("/d/t-{index}").into(), Offset::ZERO, false);
+        Log::open(Arc::clone(&counted) as _, options).unwrap();
+    }
+
+    let io = *counted.io.lock().unwrap();
+    assert!(io.read_bytes as u64 <= 6 * segment_bytes, "{io:?}");
+    assert!(io.calls < LOGS * WRITES_PER_LOG / 4, "{io:?}");
+}
