@@ -813,11 +813,12 @@ impl Quorum {
             return None;
         }
 
-        let mut newest_first: Vec<MonotonicTime> =
-            leading.last_fetch_by_voter.values().copied().collect();
-        newest_first.sort_unstable_by(|a, b| b.cmp(a));
+        // This runs after every event, and there are only a few voters.
+        let times = || leading.last_fetch_by_voter.values();
+        let has_majority =
+            |time: &&MonotonicTime| times().filter(|other| other >= time).count() >= peers_needed;
 
-        let oldest_needed = newest_first.get(peers_needed - 1)?;
+        let oldest_needed = times().filter(has_majority).max()?;
         Some(oldest_needed.plus(self.settings.timeouts.voter_liveness_timeout()))
     }
 
