@@ -101,7 +101,8 @@ pub(crate) fn build_node_environment(
             &(Arc::new(UnreachablePeers) as Arc<dyn PeerTransport>),
         )),
         tiered_storage: None,
-        wal_half_bytes: partition_log::WAL_REGION_BYTES,
+        // The disk is in memory, and would count the hole before a large second region.
+        wal_half_bytes: 4 << 20,
         seed: 7,
         partition_changes_per_batch: server::PARTITION_CHANGES_PER_BATCH,
         disabled_checks: Default::default(),

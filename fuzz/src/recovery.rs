@@ -11,7 +11,7 @@ use crate::records::fix_length_and_crc;
 use partition_log::{
     Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, RecoveryStats, parse_file_name,
 };
-use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
+use record::{BatchBuilder, BatchHeader, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -144,7 +144,17 @@ fn check_recovered_log(
     let mut at = log.log_start();
     for _ in 0..=size {
         let Ok(slice) = log.read(at, log.log_end(), 1 << 20, true) else {
-            break;
+            // A batch with a wrong leader epoch is reported instead of served, but the next one must be readable.
+            let has_wrong_epoch = |header: &BatchHeader| {
+                let expected = log.epochs().epoch_for_offset(header.base_offset);
+                (header.base_offset..header.next_offset()).contains(&at)
+                    && expected.is_some_and(|epoch| epoch != header.leader_epoch)
+            };
+            match stored_headers(disk).into_iter().find(has_wrong_epoch) {
+                Some(header) => at = header.next_offset(),
+                None => break,
+            }
+            continue;
         };
         let bytes = log
             .read_slice(&slice)
@@ -177,7 +187,10 @@ fn check_recovered_log(
     }
     if is_full_recovery {
         assert_eq!(
-            find_offset_at_or_after(disk, at),
+            stored_headers(disk)
+                .iter()
+                .map(BatchHeader::last_offset)
+                .find(|last| *last >= at),
             None,
             "the segments contain a batch at or after offset {at} that no read returned"
         );
@@ -199,8 +212,8 @@ fn check_recovered_log(
     drop(log.aborted_transactions(log.log_start(), log.log_end()));
 }
 
-/// Searches the segment files for a batch that ends at or after offset `at`, and returns that batch's last offset.
-fn find_offset_at_or_after(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
+/// Returns the headers of the batches in the segment files.
+fn stored_headers(disk: &FaultyMemDisk) -> Vec<BatchHeader> {
     let names = disk
         .list_names(Path::new(PARTITION_DIR))
         .expect("the in-memory disk should not fail");
@@ -211,12 +224,16 @@ fn find_offset_at_or_after(disk: &FaultyMemDisk, at: Offset) -> Option<Offset> {
         disk.read(&Path::new(PARTITION_DIR).join(name))
             .expect("the in-memory disk should not fail")
     });
-    contents.flatten().find_map(|bytes| {
-        let lasts = Batches::new(&bytes)
-            .map_while(Result::ok)
-            .map(|batch| batch.header.last_offset());
-        lasts.max().filter(|last| *last >= at)
-    })
+
+    let mut headers = Vec::new();
+    for bytes in contents.flatten() {
+        headers.extend(
+            Batches::new(&bytes)
+                .map_while(Result::ok)
+                .map(|batch| batch.header),
+        );
+    }
+    headers
 }
 
 /// Checks that a second crash recovery finds the same state and truncates nothing.

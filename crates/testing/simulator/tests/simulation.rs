@@ -254,14 +254,16 @@ fn invariants_hold_with_separate_process_roles() {
 /// The seeds with which [`InjectedBug::IndexNotRebuilt`] must be detected. Only about one seed in 40 detects it, so 60
 /// seeds would miss it after about every fifth change to the broker. One of the first few in this range detects it.
 const STALE_INDEX_SEEDS: std::ops::Range<u64> = 400..700;
+/// Likewise for [`InjectedBug::EndTxnEpochIgnored`].
+const LATE_END_TXN_SEEDS: std::ops::Range<u64> = 70..370;
 
 #[test]
 fn simulator_detects_each_injected_single_node_bug() {
     for control in SINGLE_NODE_INJECTED_BUGS {
-        let seeds = if control == InjectedBug::IndexNotRebuilt {
-            STALE_INDEX_SEEDS
-        } else {
-            0..MAX_SEEDS_TO_DETECT_BUG
+        let seeds = match control {
+            InjectedBug::IndexNotRebuilt => STALE_INDEX_SEEDS,
+            InjectedBug::EndTxnEpochIgnored => LATE_END_TXN_SEEDS,
+            _ => 0..MAX_SEEDS_TO_DETECT_BUG,
         };
 
         let caught = find_detecting_seed(control, seeds.clone(), STEPS);
