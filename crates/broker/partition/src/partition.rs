@@ -7,6 +7,8 @@
 mod append;
 mod backup;
 mod commit_batching;
+mod commit_gate;
+mod commit_group;
 mod compaction;
 mod damage;
 mod disk_space;
@@ -18,9 +20,14 @@ mod follower;
 mod future_log;
 mod isr_check_requests;
 mod isr_eligibility;
+mod journal_commits;
 mod mirror;
 mod read;
 mod retention;
+mod rounds;
+mod stream_reads;
+mod stream_source;
+mod streamed_append;
 mod suspension;
 mod tiered;
 mod waiters;
@@ -28,21 +35,24 @@ mod waiters;
 use arc_swap::ArcSwap;
 use config::{Durability, TopicConfig};
 use isr_eligibility::IsrEligibility;
-use log_dirs::{Committer, DiskSpaceBudget, Flusher, GroupCommitMember, LogDirHandle};
+use journal_commits::JournalCommits;
+use log_dirs::{Committer, DiskSpaceBudget, Flusher, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use partition_log::{DiskError, Log, LogConfig, ReleasedFiles};
 use protocol::messages::describe_producers_response::ProducerState;
 use replication::{CommitBatchingPolicy, IsrProposal, LeaderAndIsr, Replica};
-use std::sync::atomic::AtomicBool;
+use smallvec::SmallVec;
+use std::sync::atomic::{self, AtomicBool};
 use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
 use types::{
     ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition,
 };
 
-pub use append::{AppendOutcome, end_batch};
+pub use append::{Acknowledgement, AppendOutcome, end_batch};
 pub use backup::RemoteLogEnd;
+pub use commit_group::{AwaitedRounds, CommitGroup};
 pub(crate) use damage::VerificationExtent;
 pub use damage::{ReplicaDamage, VerificationRequests};
 pub use disk_space::ReplicaPauseReason;
@@ -55,9 +65,16 @@ pub use mirror::MirroredLog;
 pub use read::PartitionView;
 pub use read::{FollowerFetch, FoundOffset, ReadOutcome, ReadRequest, ReadWatch};
 pub use replication::Isolation;
+pub use rounds::KnownOffsets;
+pub use stream_reads::{StreamJoin, StreamRange};
+pub use stream_source::{Frame, FrameLimits, StreamSource};
+pub use streamed_append::{StreamedAppend, StreamedDurability};
 use suspension::PartitionGuard;
 use waiters::EventWaiter;
-pub use waiters::{CommitGroup, WakeupSignal};
+pub use waiters::{CommitSignal, WakeupSignal};
+
+/// The signals to notify once a partition's lock is released.
+type Wakeups = SmallVec<Arc<WakeupSignal>, 4>;
 
 /// A partition that this node has a replica of.
 pub struct Partition {
@@ -84,6 +101,8 @@ pub struct LogDirContext {
     pub dir: usize,
     /// The log directory's queue of partitions that are waiting to be synced to disk together (group commit).
     pub committer: Arc<Committer>,
+    /// The commits of the log directory's journal.
+    journal: Arc<JournalCommits>,
     /// The log directory's pending flush requests, which a background thread executes.
     pub flusher: Arc<Flusher>,
     /// The parts of logs that the scrubber should verify soon.
@@ -107,6 +126,7 @@ impl LogDirContext {
         LogDirContext {
             dir,
             committer: Arc::clone(committer),
+            journal: JournalCommits::new(handle.wal.journal(), committer),
             flusher: Arc::clone(flusher),
             verification_requests: VerificationRequests::default(),
             disk_space: Arc::clone(space_budget),
@@ -149,6 +169,17 @@ enum CommitQueueStatus {
     Immediate,
 }
 
+/// The commit that a partition must ask for once its lock is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+enum CommitRequest {
+    None,
+    /// A commit that asks the partition for its unsynced data.
+    Ticket(CommitQueueStatus),
+    /// The commit of the journal's open round, which has that data.
+    Journal(CommitQueueStatus),
+}
+
 /// An event that a request or a replica fetcher waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionEvent {
@@ -176,9 +207,8 @@ enum LogStatus {
 struct LockedPartitionState {
     log: Log,
     replica: Replica,
-    /// The offset up to which this log has been copied to its future log. `None` if there is no future log, or if this
-    /// log was truncated below that offset. Boxed because few partitions have a future log.
-    future_log_end: Option<Box<Offset>>,
+    /// `None` unless this is a leader that uses the journal or has a follower on a stream.
+    rounds: Option<Box<rounds::LeaderRounds>>,
     /// Allocated on first use. See [`RareState`].
     rare: Option<Box<RareState>>,
     /// The log start offset requested by DeleteRecords.
@@ -195,6 +225,8 @@ struct LockedPartitionState {
     is_isr_check_requested: bool,
     /// Whether a mirror keeps the partition read-only.
     is_mirrored: bool,
+    /// Whether records above the high watermark may have been acknowledged already, as with acks=1.
+    has_early_acknowledgement: bool,
     commit_queue_status: CommitQueueStatus,
     status: LogStatus,
     /// Whether the log was recovered after a crash, and could be elected without a leader having compared it.
@@ -223,6 +255,9 @@ struct RareState {
     rollback_offset: Option<(Offset, bool)>,
     /// The end offsets of the remote segments that overlap or just precede the local log, in order.
     remote_segment_ends: Vec<Offset>,
+    /// The offset up to which this log has been copied to its future log. `None` if there is no future log, or if this
+    /// log was truncated below that offset.
+    future_log_end: Option<Offset>,
     /// A follower's log end offset when its topic was switched to `fsync`, until the records below it are on disk.
     page_cache_end: Option<Offset>,
     /// The batches of unknown producers that this leader has refused once.
@@ -238,6 +273,7 @@ impl RareState {
             listener,
             rollback_offset,
             remote_segment_ends,
+            future_log_end,
             page_cache_end,
             first_batches,
         } = self;
@@ -247,6 +283,7 @@ impl RareState {
             && listener.is_none()
             && rollback_offset.is_none()
             && remote_segment_ends.is_empty()
+            && future_log_end.is_none()
             && page_cache_end.is_none()
             && first_batches.is_none()
     }
@@ -255,6 +292,16 @@ impl RareState {
 impl LockedPartitionState {
     fn rare_mut(&mut self) -> &mut RareState {
         self.rare.get_or_insert_default()
+    }
+
+    fn future_log_end(&self) -> Option<Offset> {
+        self.rare.as_ref()?.future_log_end
+    }
+
+    fn set_future_log_end(&mut self, end: Option<Offset>) {
+        if end != self.future_log_end() {
+            self.rare_mut().future_log_end = end;
+        }
     }
 
     fn listener(&self) -> Option<Weak<dyn HighWatermarkListener>> {
@@ -306,34 +353,36 @@ impl LockedPartitionState {
         Ok(())
     }
 
-    /// Raises the urgency with which the partition must be synced to disk to `status`. Returns the status with which
-    /// the caller must add the partition to the log directory's sync queue.
-    ///
-    /// Returns `NotQueued` if there is no need to add it: all records are synced, the partition is already queued with
-    /// the same or a higher priority, or the sync is being delayed for batching.
-    fn raise_commit_urgency(&mut self, status: CommitQueueStatus) -> CommitQueueStatus {
-        if !self.replica.has_unsynced_records()
-            || self.commit_queue_status >= status
-            || self.is_delaying_commit()
-        {
-            return CommitQueueStatus::NotQueued;
+    /// Raises the urgency with which the partition must be synced to disk to `status`. Returns the commit that the
+    /// caller must ask for, unless all records are synced or the sync is being delayed for batching.
+    fn raise_commit_urgency(&mut self, status: CommitQueueStatus) -> CommitRequest {
+        if !self.has_unsynced_records() || self.is_delaying_commit() {
+            return CommitRequest::None;
+        }
+        if self.awaits_journal() {
+            return CommitRequest::Journal(status);
+        }
+
+        // The partition may be queued already, with the same or a higher priority.
+        if self.commit_queue_status >= status {
+            return CommitRequest::None;
         }
         self.commit_queue_status = status;
-        status
+        CommitRequest::Ticket(status)
     }
 
     /// Records that the log now ends at `log_end`. Returns the waiters to wake if that advances the high watermark.
-    fn record_append(&mut self, log_end: Offset) -> Vec<Arc<WakeupSignal>> {
+    fn record_append(&mut self, log_end: Offset) -> Wakeups {
         let has_advanced = self.replica.on_appended(log_end);
         if has_advanced {
             self.take_ready_waiters()
         } else {
-            Vec::new()
+            Wakeups::new()
         }
     }
 
     /// Passes the new high watermark to the log and returns the waiters to wake.
-    fn take_ready_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+    fn take_ready_waiters(&mut self) -> Wakeups {
         let reached = self.replica.high_watermark();
         assert!(
             reached <= self.log.log_end(),
@@ -341,8 +390,12 @@ impl LockedPartitionState {
             self.log.log_end()
         );
         self.log.on_high_watermark(reached);
+        self.has_early_acknowledgement &= reached < self.log.log_end();
 
         let mut woken = self.take_waiters(PartitionEvent::RecordsVisible);
+        if let Some(rounds) = &self.rounds {
+            rounds.on_high_watermark(reached, &mut woken);
+        }
         let reader_count = woken.len();
         let committed = self
             .commit_waiters
@@ -378,8 +431,10 @@ impl LockedPartitionState {
         self.update_log_epoch();
     }
 
-    /// Returns the waiters and listener to notify if the high watermark has advanced past `before`.
+    /// Settles the partition, and returns the waiters and listener to notify if the high watermark is then past `before`.
     fn high_watermark_wakeups(&mut self, before: Offset) -> HighWatermarkWakeups {
+        self.settle();
+
         let high_watermark = self.replica.high_watermark();
         if high_watermark <= before {
             return HighWatermarkWakeups::default();
@@ -391,14 +446,15 @@ impl LockedPartitionState {
         }
     }
 
-    /// Removes and returns all waiters, which must recheck whether their wait can still succeed.
-    fn take_all_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+    /// Removes and returns all waiters, which must recheck whether their wait can still succeed. Ends all streams.
+    fn take_all_waiters(&mut self) -> Wakeups {
         let mut woken = self.take_matching_waiters(|_| true);
         woken.extend(self.commit_waiters.drain(..).map(|(_, signal)| signal));
 
         for signal in &woken {
             signal.mark_needs_recheck();
         }
+        self.release_streams(&mut woken);
         woken
     }
 
@@ -443,7 +499,7 @@ impl LockedPartitionState {
 /// The waiters and listener to notify of a new high watermark, once no lock is held.
 #[derive(Default)]
 struct HighWatermarkWakeups {
-    waiters: Vec<Arc<WakeupSignal>>,
+    waiters: Wakeups,
     listener: Option<(Weak<dyn HighWatermarkListener>, Offset)>,
 }
 
@@ -458,7 +514,7 @@ impl HighWatermarkWakeups {
     }
 }
 
-fn wake_all(signals: Vec<Arc<WakeupSignal>>) {
+fn wake_all(signals: Wakeups) {
     for signal in &signals {
         signal.notify_one();
     }
@@ -488,7 +544,7 @@ impl Partition {
         let state = LockedPartitionState {
             log,
             replica,
-            future_log_end: None,
+            rounds: None,
             rare: None,
             requested_log_start: Offset::ZERO,
             are_remote_segments_known: false,
@@ -496,6 +552,7 @@ impl Partition {
             awaits_remote_state: false,
             is_isr_check_requested: false,
             is_mirrored: config.mirror.is_some(),
+            has_early_acknowledgement: false,
             commit_queue_status: CommitQueueStatus::NotQueued,
             status: LogStatus::Open,
             is_unconfirmed: false,
@@ -543,19 +600,9 @@ impl Partition {
         drop(dir_context.flusher.request_log_start_checkpoint());
     }
 
-    fn enqueue_commit(self: &Arc<Self>, status: CommitQueueStatus) {
-        match status {
-            CommitQueueStatus::NotQueued => {}
-            CommitQueueStatus::Deferred => self
-                .dir_context
-                .load()
-                .committer
-                .enqueue_deferred(Arc::clone(self) as Arc<dyn GroupCommitMember>),
-            CommitQueueStatus::Immediate => self
-                .dir_context
-                .load()
-                .committer
-                .enqueue(Arc::clone(self) as Arc<dyn GroupCommitMember>),
+    fn enqueue_commit(self: &Arc<Self>, request: CommitRequest) {
+        if request != CommitRequest::None {
+            CommitGroup::default().add(self, request);
         }
     }
 
@@ -617,7 +664,14 @@ impl Partition {
             record_isr_change(metrics, old_isr_size, state.replica.isr_size());
         }
 
+        let mut released = Wakeups::new();
+        if has_leadership_changed {
+            state.end_rounds(&mut released);
+            self.dir_context.load().journal.on_epoch_changed();
+        }
+
         let mut wakeups = state.take_isr_change_wakeups(old_high_watermark);
+        wakeups.waiters.extend(released);
         if has_leadership_changed {
             state.update_log_epoch();
             wakeups.waiters.extend(state.take_all_waiters());
@@ -628,7 +682,7 @@ impl Partition {
         let enqueue = if is_elected {
             state.raise_commit_urgency(CommitQueueStatus::Immediate)
         } else {
-            CommitQueueStatus::NotQueued
+            CommitRequest::None
         };
         drop(state);
 
@@ -669,6 +723,16 @@ impl Partition {
         self.lock().replica.is_leader()
     }
 
+    /// Starts to load the partition into the CPU's cache. Call this while handling the one before it.
+    pub fn prefetch(&self) {
+        partition_log::prefetch(self);
+    }
+
+    /// Returns whether this replica is in the ISR.
+    pub fn is_in_isr(&self) -> bool {
+        self.lock().replica.is_in_isr()
+    }
+
     /// Returns the ISR change to propose, if this node is the leader and one is due.
     pub fn isr_proposal(
         &self,
@@ -691,6 +755,7 @@ impl Partition {
         state.record_waiting_followers();
 
         let before = state.replica.high_watermark();
+        state.record_streamed_progress();
         let is_slow = |follower| eligibility.is_slow_and_needed(follower);
         state.replica.await_slow_followers(now, lag_max_ms, is_slow);
         let wakeups = state.high_watermark_wakeups(before);
@@ -730,8 +795,14 @@ impl Partition {
             return self.mark_offline(&error);
         }
 
+        let before = state.replica.high_watermark();
+        let mut released = Wakeups::new();
+        if requires_fsync != state.replica.requires_fsync() {
+            state.record_streamed_progress();
+            state.end_rounds(&mut released);
+        }
         let was_page_cache = !state.replica.requires_fsync();
-        let has_high_watermark_advanced = state
+        state
             .replica
             .reconfigure(requires_fsync, config.min_insync_replicas);
         if was_page_cache && state.replica.has_unsynced_records() && !state.replica.is_leader() {
@@ -748,18 +819,15 @@ impl Partition {
         self.config.store(config);
         state.log.reconfigure(log);
 
-        let mut woken = if has_high_watermark_advanced {
-            state.take_ready_waiters()
-        } else {
-            Vec::new()
-        };
+        let mut wakeups = state.high_watermark_wakeups(before);
+        wakeups.waiters.extend(released);
         // Followers learn from a fetch response that a topic is compacted.
-        woken.extend(state.take_follower_waiters());
+        wakeups.waiters.extend(state.take_follower_waiters());
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
 
         self.enqueue_commit(enqueue);
-        wake_all(woken);
+        wakeups.notify();
     }
 
     /// Marks the partition as deleted and wakes its waiting requests. Returns the log's open files, and the number of

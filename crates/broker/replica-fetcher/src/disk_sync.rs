@@ -9,12 +9,12 @@
 use crate::context::ReplicationContext;
 use log_dirs::Committer;
 use partition::flush::sync_group_commit;
-use partition::partition::{CommitGroup, Partition, WakeupSignal};
+use partition::partition::{AwaitedRounds, CommitGroup, Partition, WakeupSignal};
 use partition_log::PendingLogSync;
 use std::cell::Cell;
 use std::sync::Arc;
 use tokio::time::Duration;
-use types::{MonotonicTime, NodeId};
+use types::{MonotonicTime, NodeId, Offset};
 
 /// How long the fetcher waits for a disk sync before checking again whether the disk has failed.
 const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,21 +52,8 @@ impl FetcherCommitState {
         }
     }
 
-    /// Waits until all records of the partitions replicated from `leader` are on disk. Partitions in the same log
-    /// directory share one sync.
-    pub(super) async fn wait_until_synced(
-        &self,
-        deps: &ReplicationContext,
-        leader: NodeId,
-        partitions: &[Arc<Partition>],
-    ) {
-        let mode = self.start_wait(leader, deps.context.clock.monotonic());
-
-        wait_until_synced(deps, partitions, mode).await;
-    }
-
     /// Records that the fetcher of `leader` starts to wait for a sync, and returns which threads may perform it.
-    fn start_wait(&self, leader: NodeId, now: MonotonicTime) -> FollowerSyncMode {
+    pub(super) fn start_wait(&self, leader: NodeId, now: MonotonicTime) -> FollowerSyncMode {
         let previous = self.last_wait.replace(Some((leader, now)));
 
         let is_other_fetcher_busy =
@@ -95,36 +82,42 @@ pub(super) fn exceeds_unsynced_limit<'a>(
     unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD && committers.any(Committer::has_waiters)
 }
 
-/// Waits until `partitions` have nothing left to sync.
+/// Waits until each of `partitions` has synced the records below its offset, or never will. Partitions in the same log
+/// directory share one sync. Requests the commit of `rounds` together with theirs, but does not wait for that.
 pub(super) async fn wait_until_synced(
     deps: &ReplicationContext,
-    partitions: &[Arc<Partition>],
+    partitions: &[(Arc<Partition>, Offset)],
+    rounds: &AwaitedRounds,
     syncs: FollowerSyncMode,
 ) {
-    let signal = Arc::new(WakeupSignal::default());
+    let mut group = CommitGroup::default();
+    rounds.request_commits(&mut group);
+    if partitions.is_empty() {
+        return start_commit(deps, group, syncs);
+    }
 
+    let signal = Arc::new(WakeupSignal::default());
     loop {
-        let mut group = CommitGroup::default();
         // Wake only once, when all partitions are done. Those with nothing to sync are counted off below.
         signal.wake_after_notifications(partitions.len());
 
         let mut has_unsynced = false;
-        for partition in partitions {
-            let is_unsynced = partition.watch_for_sync(&signal, &mut group);
+        for (partition, end) in partitions {
+            let is_unsynced = partition.watch_for_sync(*end, &signal, &mut group);
             if is_unsynced {
                 has_unsynced = true;
             } else {
                 signal.notify_one();
             }
         }
+
+        start_commit(deps, std::mem::take(&mut group), syncs);
         if !has_unsynced {
             return;
         }
 
-        start_commit(deps, group, syncs);
-
         let notified = tokio::time::timeout(COMMIT_WAIT_TIMEOUT, signal.notified()).await;
-        for partition in partitions {
+        for (partition, _) in partitions {
             partition.unwatch(&signal);
         }
         if notified.is_err() {
@@ -145,15 +138,18 @@ fn start_commit(deps: &ReplicationContext, group: CommitGroup, syncs: FollowerSy
         }
     };
 
+    let members = group.into_members();
+    if members.is_empty() {
+        return;
+    }
+
     let context = &deps.context;
     let sync = |tickets: &[PendingLogSync]| {
         sync_group_commit(handle, &context.metrics, context.clock.as_ref(), tickets)
     };
     handle
         .committer
-        .commit_inline(group.into_partitions(), &sync, &|error| {
-            handle.set_offline(error)
-        });
+        .commit_inline(members, &sync, &|error| handle.set_offline(error));
 }
 
 #[cfg(test)]

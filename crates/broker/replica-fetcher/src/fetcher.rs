@@ -3,10 +3,8 @@
 //! With fsync durability, a follower fetches from the end of what is on its disk, so the leader can treat the fetch
 //! offset as an acknowledgement. Each iteration therefore ends by syncing the fetched records to disk.
 //!
-//! After a large response, the fetcher *pipelines*: it requests the next records first, in a fetch that acknowledges
-//! nothing, and sends a separate acknowledgement after the sync. The link then stays busy while the disk works. Small
-//! responses are not worth the additional request, and a Kafka leader does not support it. On a long link, the fetcher
-//! also keeps several fetches in flight; see [`read_ahead`].
+//! If the leader is a Thalweg node, a partition moves to the fetcher's [stream](crate::stream) after its first
+//! successful fetch, and returns whenever it needs anything other than appends.
 //!
 //! A follower that is catching up syncs in the background instead, and waits for the disk only when
 //! [`disk_sync::exceeds_unsynced_limit`] requires it. Without that limit, each sync of the log directory would be
@@ -20,14 +18,12 @@
 //! once per [`DISK_FULL_BACKOFF`] with a limit of zero bytes. The follower thereby still learns the leader's log start
 //! offset, which lets it free space, and a Thalweg leader removes it from the ISR without waiting for it to lag.
 
-mod continuation;
+mod handover;
 mod log_starts;
 mod pending_restart;
 mod problems;
-mod read_ahead;
 mod remote_restart;
 mod requests;
-mod round_trip_probe;
 mod session_updates;
 mod truncate;
 
@@ -35,24 +31,21 @@ use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{ReplicationRole, disk_sync};
 use crate::context::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
+use crate::stream::{Stream, StreamSettings};
 use config::{Key, keys};
-use continuation::continued_position;
+use handover::StreamCandidate;
 use network::{PeerAddress, PeerError, PeerRequest, PeerTransport, PendingResponse};
 use partition::keys::partition_key;
-use partition::partition::{FetchPosition, Partition};
+use partition::partition::{AwaitedRounds, FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget};
 use pending_restart::PendingRestart;
-use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
+use protocol::custom_tagged_fields::REPLICATION_STREAM_TAG;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::replica_status::ReplicaCondition;
 use protocol::wire::Records;
 use record::BatchHeader;
-use replication::{
-    FetchMode, FetchPurpose, FetchRotation, FetchTurn, LeaderSupport, READ_AHEAD_DEPTH,
-    ReadAheadStep, ResponseLimit,
-};
-use round_trip_probe::RoundTripProbe;
+use replication::{FetchRotation, FetchTurn, ResponseLimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -66,13 +59,8 @@ const FETCH_VERSION: i16 = 18;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(4);
 /// The maximum backoff while the leader's copy of the next batch is corrupt.
 const MAX_CORRUPTION_BACKOFF: Duration = Duration::from_secs(1);
-/// The maximum time that a throttled partition is paused before the throttle is checked again. The limit lets fetching
-/// resume promptly if the throttle is removed.
-const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 /// The time between two fetches of a partition that is paused for lack of disk space.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
-/// The size of a response from which the next fetch is pipelined, unless `replica.fetch.max.bytes` is smaller.
-const PIPELINING_MIN_BYTES: usize = 256 << 10;
 
 /// The fetcher's view of its fetch session.
 #[derive(Default)]
@@ -82,8 +70,8 @@ struct SessionState {
     epoch: i32,
     /// Whether the leader had no room for a session, so that each request must list all partitions.
     is_denied: bool,
-    /// The fetch modes that the leader announced when it created the session.
-    leader_support: LeaderSupport,
+    /// Whether the leader accepted the offer of a stream in the last full fetch.
+    may_stream: bool,
 }
 
 /// The fetch state of one partition.
@@ -99,6 +87,7 @@ struct PartitionFetchState {
     corrupt_offset: Option<Offset>,
     /// Set while the state that precedes the leader's local log is being downloaded. The partition is not fetched then.
     pending_restart: Option<PendingRestart>,
+    joined_stream_at: Option<Instant>,
 }
 
 /// A partition's result in a fetch response that requires follow-up.
@@ -128,8 +117,6 @@ enum FetchOutcome {
     DiskFull,
     /// The leader's copy of the next batch is corrupt.
     Corrupt(ApiError),
-    /// The leader could not read ahead, or did so from a position at which the local log does not end.
-    NotContinued,
     Failed,
 }
 
@@ -150,12 +137,19 @@ struct PartitionOutcome {
     outcome: FetchOutcome,
 }
 
+/// What is left to do after a response has been applied.
+#[derive(Default)]
+struct FollowUp {
+    outcomes: Vec<PartitionOutcome>,
+    stream_candidates: Vec<StreamCandidate>,
+}
+
 pub(super) struct Fetcher {
     deps: Arc<ReplicationContext>,
     leader: NodeId,
     peers: Arc<dyn PeerTransport>,
-    /// The connection for acknowledgements. A leader does not read from a connection while it sends a large response.
-    acknowledgements: Arc<dyn PeerTransport>,
+    /// `None` if the leader must hold back small responses, or the transport has no second connection.
+    stream: Option<Rc<Stream>>,
     mailbox: Arc<FetcherMailbox>,
     commit_state: Rc<FetcherCommitState>,
     partitions: BTreeMap<TopicIdPartition, PartitionFetchState>,
@@ -163,20 +157,13 @@ pub(super) struct Fetcher {
     changed_partitions: BTreeSet<TopicIdPartition>,
     /// The partitions that are still in the session but are no longer fetched.
     forgotten_partitions: BTreeSet<TopicIdPartition>,
-    /// The partitions whose position in the session acknowledges nothing, because a pipelined fetch listed them last.
-    pipelined_partitions: BTreeSet<TopicIdPartition>,
     /// The partitions that wait for a log start offset checkpoint, and whether each may need another one after it.
     awaited_checkpoints: BTreeMap<TopicIdPartition, bool>,
-    /// When the current series of pipelined fetches started.
-    pipelining_since: Option<Instant>,
     session: SessionState,
     /// The order of the partitions while the leader denies a session. Within a session, the leader rotates them.
     rotation: FetchRotation<TopicIdPartition>,
     /// Whether the last request left out partitions, because one request may add only so many to the session.
     has_more_to_add: bool,
-    /// How long the latest large response took, if there was one since the last ordinary fetch was sent.
-    large_response_time: Option<Duration>,
-    probe: RoundTripProbe,
     /// `replica.fetch.max.bytes`.
     partition_bytes_max: usize,
     /// `replica.fetch.min.bytes`.
@@ -197,7 +184,7 @@ impl Fetcher {
     pub(super) fn new(
         deps: Arc<ReplicationContext>,
         leader: NodeId,
-        [peers, acknowledgements]: [Arc<dyn PeerTransport>; 2],
+        (peers, stream_peers): (Arc<dyn PeerTransport>, Option<Arc<dyn PeerTransport>>),
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
@@ -205,38 +192,59 @@ impl Fetcher {
         let duration = |key: Key<i64>| Duration::from_millis(number(key).max(1).unsigned_abs());
         let bytes = |key: Key<i64>| usize::try_from(number(key)).unwrap_or(0);
 
-        Self {
-            request_timeout: duration(keys::REPLICA_SOCKET_TIMEOUT_MS),
-            max_backoff: duration(keys::REPLICA_FETCH_BACKOFF_MS),
-            response_limit: ResponseLimit::new(
+        let request_timeout = duration(keys::REPLICA_SOCKET_TIMEOUT_MS);
+        let partition_bytes_max = bytes(keys::REPLICA_FETCH_MAX_BYTES).max(1);
+        let bytes_min = i32::try_from(number(keys::REPLICA_FETCH_MIN_BYTES)).unwrap_or(i32::MAX);
+        let max_wait = Duration::from_millis(
+            number(keys::REPLICA_FETCH_WAIT_MAX_MS)
+                .max(0)
+                .unsigned_abs(),
+        );
+        let new_response_limit = || {
+            ResponseLimit::new(
                 bytes(keys::REPLICA_FETCH_MIN_BYTES),
                 bytes(keys::REPLICA_FETCH_MAX_BYTES),
                 bytes(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES),
-            ),
-            partition_bytes_max: bytes(keys::REPLICA_FETCH_MAX_BYTES).max(1),
-            bytes_min: i32::try_from(number(keys::REPLICA_FETCH_MIN_BYTES)).unwrap_or(i32::MAX),
-            max_wait: Duration::from_millis(
-                number(keys::REPLICA_FETCH_WAIT_MAX_MS)
-                    .max(0)
-                    .unsigned_abs(),
-            ),
+            )
+        };
+
+        // A stream sends each batch at once, whereas `replica.fetch.min.bytes` asks the leader to collect them.
+        let stream = stream_peers.filter(|_| bytes_min <= 1).map(|peers| {
+            let settings = StreamSettings {
+                partition_bytes_max,
+                max_wait,
+                request_timeout,
+            };
+            let fetcher = (&mailbox, &commit_state);
+            Rc::new(Stream::new(
+                (&deps, leader),
+                peers,
+                fetcher,
+                settings,
+                new_response_limit(),
+            ))
+        });
+
+        Self {
+            request_timeout,
+            max_backoff: duration(keys::REPLICA_FETCH_BACKOFF_MS),
+            response_limit: new_response_limit(),
+            partition_bytes_max,
+            bytes_min,
+            max_wait,
             deps,
             leader,
             peers,
-            acknowledgements,
+            stream,
             mailbox,
             commit_state,
             partitions: BTreeMap::new(),
             changed_partitions: BTreeSet::new(),
             forgotten_partitions: BTreeSet::new(),
-            pipelined_partitions: BTreeSet::new(),
             awaited_checkpoints: BTreeMap::new(),
-            pipelining_since: None,
             session: SessionState::default(),
             rotation: FetchRotation::default(),
             has_more_to_add: false,
-            large_response_time: None,
-            probe: RoundTripProbe::default(),
             unsynced_bytes: 0,
         }
     }
@@ -246,31 +254,38 @@ impl Fetcher {
         let deps = Arc::clone(&self.deps);
         let _panic_guard = deps.context.halt.panic_guard("a replica fetcher");
 
-        while !self.mailbox.is_stopping() {
-            self.apply_changes();
-            self.apply_checkpoints();
-            self.finish_remote_restarts();
-
-            let mode = self.next_mode();
-            // The leader takes the offsets of a standard fetch as acknowledgements, so the records must be on disk,
-            // including those that pipelined fetches have left unacknowledged.
-            if mode.purpose == FetchPurpose::Standard {
-                self.changed_partitions.extend(&self.pipelined_partitions);
-                self.wait_for_commits().await;
-            }
-
-            let to_fetch = self.session_updates(mode.purpose);
-            if to_fetch.is_empty() && !self.has_partitions_in_session() {
-                self.mailbox.wait(self.next_resume_time()).await;
-            } else {
-                self.fetch_or_back_off(&to_fetch, mode).await;
-            }
+        match self.stream.clone() {
+            Some(stream) => tokio::select! {
+                biased;
+                () = stream.run() => {}
+                () = self.fetch_until_stopped() => {}
+            },
+            None => self.fetch_until_stopped().await,
         }
 
         self.partitions
             .into_iter()
             .map(|(key, followed)| (key, Some(followed.partition)))
             .collect()
+    }
+
+    async fn fetch_until_stopped(&mut self) {
+        while !self.mailbox.is_stopping() {
+            self.apply_changes();
+            self.apply_checkpoints();
+            self.finish_remote_restarts();
+
+            // The leader takes the offsets of a fetch as acknowledgements, so the records must be on disk.
+            self.wait_for_commits().await;
+
+            let to_fetch = self.session_updates();
+            if to_fetch.is_empty() && !self.has_partitions_in_session() {
+                self.close_session();
+                self.mailbox.wait(self.next_resume_time()).await;
+            } else {
+                self.fetch_or_back_off(&to_fetch).await;
+            }
+        }
     }
 
     fn has_partitions_in_session(&self) -> bool {
@@ -281,18 +296,14 @@ impl Fetcher {
 
     /// Runs one fetch. If it fails as a whole, resets the session and backs off. The partitions that lacked disk space
     /// before the fetch are paused again afterward.
-    async fn fetch_or_back_off(
-        &mut self,
-        to_fetch: &[(TopicIdPartition, FetchPosition)],
-        mode: FetchMode,
-    ) {
+    async fn fetch_or_back_off(&mut self, to_fetch: &[(TopicIdPartition, FetchPosition)]) {
         let out_of_space: Vec<_> = to_fetch
             .iter()
             .map(|(key, _)| *key)
             .filter(|key| self.is_out_of_space(*key))
             .collect();
 
-        if let Err(error) = self.fetch_once(to_fetch, mode).await {
+        if let Err(error) = self.fetch_once(to_fetch).await {
             self.on_fetch_error(error);
             self.reset_session();
             tokio::time::sleep(self.max_backoff).await;
@@ -304,45 +315,6 @@ impl Fetcher {
         }
     }
 
-    /// Decides whether the next fetch is pipelined or reads ahead. Both pay off only after a large response.
-    fn next_mode(&mut self) -> FetchMode {
-        let is_incremental = self.session.epoch != 0;
-        let large_response_time = self.large_response_time.take();
-
-        if is_incremental && let Some(elapsed) = large_response_time {
-            let purpose = self.purpose_after_large_response();
-            let reads_ahead = self.should_read_ahead(elapsed);
-            return FetchMode {
-                purpose,
-                read_ahead: reads_ahead.then_some(ReadAheadStep::First),
-            };
-        }
-
-        self.pipelining_since = None;
-        FetchMode::STANDARD
-    }
-
-    /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per
-    /// `replica.fetch.wait.max.ms`. It repeats the acknowledgements in case one was lost, and lets the leader see that
-    /// the follower is keeping up.
-    fn purpose_after_large_response(&mut self) -> FetchPurpose {
-        let since = *self.pipelining_since.get_or_insert_with(Instant::now);
-
-        let may_pipeline = self.session.leader_support >= LeaderSupport::Pipelining
-            && since.elapsed() < self.max_wait;
-        let has_unsynced_records = || {
-            !self
-                .unsynced_partitions(self.changed_partitions.iter())
-                .is_empty()
-        };
-        if may_pipeline && has_unsynced_records() {
-            return FetchPurpose::RecordsOnly;
-        }
-
-        self.pipelining_since = None;
-        FetchPurpose::Standard
-    }
-
     fn is_out_of_space(&self, key: TopicIdPartition) -> bool {
         self.partitions
             .get(&key)
@@ -351,7 +323,13 @@ impl Fetcher {
 
     /// Adds, resets or removes the partitions that the mailbox lists.
     fn apply_changes(&mut self) {
+        self.changed_partitions.extend(self.mailbox.take_returned());
+
         for (key, partition) in self.mailbox.take_changes() {
+            if let Some(stream) = &self.stream {
+                stream.leave_unless_unchanged(key, partition.as_ref());
+            }
+
             let previous = self.partitions.remove(&key);
             let session_position = previous.and_then(|followed| followed.session_position);
 
@@ -369,6 +347,7 @@ impl Fetcher {
                 backoff: INITIAL_BACKOFF,
                 corrupt_offset: None,
                 pending_restart: None,
+                joined_stream_at: None,
             };
             self.partitions.insert(key, followed);
             self.changed_partitions.insert(key);
@@ -379,29 +358,24 @@ impl Fetcher {
     /// disk. Unsynced records may come from the last fetch, from another fetcher, or from a time when this node was the
     /// leader.
     async fn wait_for_commits(&self) {
-        let unsynced = self.unsynced_partitions(self.changed_partitions.iter());
-        if !unsynced.is_empty() {
-            self.commit_state
-                .wait_until_synced(&self.deps, self.leader, &unsynced)
-                .await;
-        }
-    }
-
-    /// Returns the partitions among `keys` that must be synced before a fetch can acknowledge their whole log.
-    fn unsynced_partitions<'k>(
-        &self,
-        keys: impl Iterator<Item = &'k TopicIdPartition>,
-    ) -> Vec<Arc<Partition>> {
         let mut unsynced = Vec::new();
-        for followed in keys.filter_map(|key| self.partitions.get(key)) {
-            if let Some(position) = followed.partition.fetch_position()
+        for key in &self.changed_partitions {
+            if !self.is_streamed(*key)
+                && let Some(followed) = self.partitions.get(key)
+                && let Some(position) = followed.partition.fetch_position()
                 && position.next < position.log_end
             {
-                unsynced.push(Arc::clone(&followed.partition));
+                unsynced.push((Arc::clone(&followed.partition), position.log_end));
             }
         }
 
-        unsynced
+        if !unsynced.is_empty() {
+            let mode = self
+                .commit_state
+                .start_wait(self.leader, self.deps.context.clock.monotonic());
+            disk_sync::wait_until_synced(&self.deps, &unsynced, &AwaitedRounds::default(), mode)
+                .await;
+        }
     }
 
     /// Waits until the partitions among `keys` that are catching up have their records on disk, if the next response
@@ -418,12 +392,14 @@ impl Fetcher {
             return;
         }
 
-        let unsynced: Vec<Arc<Partition>> = keys
+        let unsynced: Vec<(Arc<Partition>, Offset)> = keys
             .filter_map(|key| Some(&self.partitions.get(key)?.partition))
-            .filter(|partition| partition.has_unsynced_records())
-            .cloned()
+            .filter_map(|partition| {
+                Some((Arc::clone(partition), partition.unsynced_end_offset()?.end))
+            })
             .collect();
-        disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
+        let mode = FollowerSyncMode::CommittersOnly;
+        disk_sync::wait_until_synced(&self.deps, &unsynced, &AwaitedRounds::default(), mode).await;
 
         self.unsynced_bytes = 0;
     }
@@ -448,16 +424,31 @@ impl Fetcher {
         }
     }
 
-    /// Sends one fetch and processes its response, followed by the rest of its series if it reads ahead.
+    /// Closes the session once it has no partitions, so that the leader frees it.
+    fn close_session(&mut self) {
+        if self.session.id != 0
+            && let Some(address) = self.deps.context.broker_address(self.leader)
+        {
+            let request = FetchRequest {
+                session_id: self.session.id,
+                ..self.sessionless_request()
+            };
+            send_and_forget(&*self.peers, &address, &request, self.request_timeout);
+        }
+
+        self.session = SessionState::default();
+        self.forgotten_partitions.clear();
+    }
+
+    /// Sends one fetch and processes its response.
     async fn fetch_once(
         &mut self,
         to_fetch: &[(TopicIdPartition, FetchPosition)],
-        mode: FetchMode,
     ) -> Result<(), FetchError> {
         let address = self.deps.context.broker_address(self.leader);
         let address = address.ok_or(FetchError::NoListener)?;
 
-        let request = self.build_request(to_fetch, mode);
+        let request = self.build_request(to_fetch);
         let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
         let timeout = max_wait + self.request_timeout;
 
@@ -465,21 +456,14 @@ impl Fetcher {
             .peers
             .start_request(&address, &request, FETCH_VERSION, timeout);
         let pending = pending.map_err(FetchError::Unencodable)?;
-        let series = mode.read_ahead.map(|_| self.start_series(&address));
 
-        // The request is already in flight, so the link stays busy while these steps wait for the disk.
-        let listed = to_fetch.iter().map(|(key, _)| key);
-        if mode.purpose == FetchPurpose::RecordsOnly {
-            self.sync_and_acknowledge(&address, listed.clone()).await;
-        }
-        self.limit_unsynced_bytes(listed).await;
+        // The request is already in flight, so the link stays busy while this waits for the disk.
+        self.limit_unsynced_bytes(to_fetch.iter().map(|(key, _)| key))
+            .await;
 
-        let outcomes = self.receive_or_nudge(&address, pending, mode).await?;
-        match series {
-            Some(series) => self.run_series(&address, series, outcomes).await?,
-            None => self.handle_outcomes(outcomes).await,
-        }
-
+        let follow_up = self.receive_or_nudge(&address, pending).await?;
+        self.handle_outcomes(follow_up.outcomes).await;
+        self.hand_over(follow_up.stream_candidates);
         Ok(())
     }
 
@@ -488,8 +472,7 @@ impl Fetcher {
         &mut self,
         leader: &PeerAddress,
         pending: PendingResponse<FetchRequest<'static>>,
-        mode: FetchMode,
-    ) -> Result<Vec<PartitionOutcome>, FetchError> {
+    ) -> Result<FollowUp, FetchError> {
         let peers = Arc::clone(&self.peers);
         let nudge = self.sessionless_request();
         let timeout = self.max_wait + self.request_timeout;
@@ -497,7 +480,7 @@ impl Fetcher {
         let mailbox = Arc::clone(&self.mailbox);
         let has_more = mailbox.wait(self.next_resume_time());
 
-        let mut response = std::pin::pin!(self.receive(pending, mode.read_ahead));
+        let mut response = std::pin::pin!(self.receive(pending));
 
         tokio::select! {
             biased;
@@ -513,14 +496,17 @@ impl Fetcher {
     async fn receive(
         &mut self,
         pending: PendingResponse<FetchRequest<'static>>,
-        read_ahead: Option<ReadAheadStep>,
-    ) -> Result<Vec<PartitionOutcome>, FetchError> {
+    ) -> Result<FollowUp, FetchError> {
         // The time since the request was sent can include a sync, which says nothing about the link.
         let started_at = Instant::now();
 
         let processed = pending.response(|response| {
-            self.record_transfer(record_bytes(&response), started_at.elapsed(), read_ahead);
-            self.process_response(&response, read_ahead)
+            self.response_limit.on_response(
+                record_bytes(&response),
+                started_at.elapsed(),
+                self.max_wait,
+            );
+            self.process_response(&response)
         });
 
         processed
@@ -530,11 +516,7 @@ impl Fetcher {
     }
 
     /// Appends the fetched records directly from the response buffer.
-    fn process_response(
-        &mut self,
-        response: &FetchResponse<'_>,
-        read_ahead: Option<ReadAheadStep>,
-    ) -> Result<Vec<PartitionOutcome>, ErrorCode> {
+    fn process_response(&mut self, response: &FetchResponse<'_>) -> Result<FollowUp, ErrorCode> {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
@@ -542,11 +524,11 @@ impl Fetcher {
 
         self.advance_session(response);
 
-        let mut outcomes = Vec::new();
+        let mut follow_up = FollowUp::default();
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = partition_key(topic.topic_id, data.partition_index);
-                outcomes.extend(self.process_listed_partition(key, data, read_ahead));
+                self.process_listed_partition(key, data, &mut follow_up);
             }
         }
 
@@ -557,7 +539,7 @@ impl Fetcher {
             self.reset_session();
         }
 
-        Ok(outcomes)
+        Ok(follow_up)
     }
 
     /// Moves the fetch session past a successful response.
@@ -565,33 +547,11 @@ impl Fetcher {
         // Epoch 0 is a full fetch, whose response shows whether the leader has created a session.
         if self.session.epoch == 0 {
             self.session.is_denied = response.session_id == 0;
-            self.session.leader_support =
-                LeaderSupport::from_tag(response.unknown_tags.get(FETCH_PURPOSE_TAG));
+            self.session.may_stream = response.unknown_tags.get(REPLICATION_STREAM_TAG).is_some();
         }
 
         self.session.id = response.session_id;
         self.session.epoch = next_session_epoch(self.session.epoch);
-    }
-
-    /// Adapts the next fetches to a response with `bytes` of records.
-    fn record_transfer(
-        &mut self,
-        bytes: usize,
-        elapsed: Duration,
-        read_ahead: Option<ReadAheadStep>,
-    ) {
-        if bytes >= PIPELINING_MIN_BYTES.min(self.partition_bytes_max) {
-            self.large_response_time = Some(elapsed);
-        }
-
-        // The responses of a series share the limit.
-        let responses_in_flight = if read_ahead.is_some() {
-            READ_AHEAD_DEPTH
-        } else {
-            1
-        };
-        self.response_limit
-            .on_response(bytes * responses_in_flight, elapsed, self.max_wait);
     }
 
     /// Processes a partition of a response, unless it has left the session since.
@@ -599,27 +559,31 @@ impl Fetcher {
         &self,
         key: TopicIdPartition,
         data: &PartitionData<'_>,
-        read_ahead: Option<ReadAheadStep>,
-    ) -> Option<PartitionOutcome> {
-        let followed = self.partitions.get(&key)?;
-        let listed = followed.session_position?;
-
-        let position = match read_ahead {
-            Some(ReadAheadStep::Continuation) => {
-                continued_position(&followed.partition, listed, data)
-            }
-            Some(ReadAheadStep::First) | None => Some(listed),
+        follow_up: &mut FollowUp,
+    ) {
+        let Some(followed) = self.partitions.get(&key) else {
+            return;
         };
-        let outcome = match position {
-            Some(position) => self.process_partition(key, &followed.partition, position, data)?,
-            None => FetchOutcome::NotContinued,
+        let Some(position) = followed.session_position else {
+            return;
         };
 
-        Some(PartitionOutcome {
-            key,
-            leader_epoch: listed.leader_epoch,
-            outcome,
-        })
+        let outcome = self.process_partition(key, &followed.partition, position, data);
+        let leader_epoch = position.leader_epoch;
+        if self.session.may_stream && matches!(outcome, None | Some(FetchOutcome::Appended { .. }))
+        {
+            follow_up
+                .stream_candidates
+                .push(StreamCandidate::new(key, leader_epoch, data));
+        }
+
+        follow_up
+            .outcomes
+            .extend(outcome.map(|outcome| PartitionOutcome {
+                key,
+                leader_epoch,
+                outcome,
+            }));
     }
 
     /// Chooses the first partition of the fetch that follows a response without a session.
@@ -835,7 +799,7 @@ impl Fetcher {
             }
             FetchOutcome::OutOfRange => return self.handle_out_of_range(key, partition).await,
 
-            FetchOutcome::LogStartAdvanced | FetchOutcome::NotContinued => {}
+            FetchOutcome::LogStartAdvanced => {}
             FetchOutcome::Appended { bytes, .. } => {
                 self.unsynced_bytes += bytes;
                 self.throttle(key, partition, bytes);
@@ -878,7 +842,7 @@ impl Fetcher {
 
     /// Pauses a partition for as long as the follower replication throttle requires.
     fn throttle(&mut self, key: TopicIdPartition, partition: &Partition, bytes: usize) {
-        if throttle_delay(&self.deps, partition).is_none() {
+        if self.deps.throttle_delay(partition).is_none() {
             return;
         }
 
@@ -888,7 +852,7 @@ impl Fetcher {
             bytes,
         );
 
-        if let Some(wait) = throttle_delay(&self.deps, partition)
+        if let Some(wait) = self.deps.throttle_delay(partition)
             && !wait.is_zero()
         {
             self.pause(key, wait);
@@ -966,8 +930,7 @@ fn fetched_bytes<'d>(data: &'d PartitionData<'_>) -> &'d [u8] {
     }
 }
 
-/// Sends a nudge or an acknowledgement. If it is lost, the fetch in flight waits out its timeout, and the next one
-/// makes up for it.
+/// Sends a nudge, or closes a session. If it is lost, the fetch in flight waits out its timeout, or the session expires.
 fn send_and_forget(
     peers: &dyn PeerTransport,
     leader: &PeerAddress,
@@ -977,19 +940,4 @@ fn send_and_forget(
     let request = PeerRequest::new(request, FETCH_VERSION, timeout)
         .expect("the request uses only this version's fields");
     peers.send(leader, request, Box::new(drop));
-}
-
-/// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
-fn throttle_delay(deps: &ReplicationContext, partition: &Partition) -> Option<Duration> {
-    let image = deps.context.quorum.borrow_image();
-    let now = deps.context.clock.monotonic();
-
-    let wait = deps.replicas.throttle.required_delay(
-        ReplicationRole::Follower,
-        &image,
-        &partition.tp,
-        deps.context.node_id,
-        now,
-    )?;
-    Some(wait.min(MAX_THROTTLE_DELAY))
 }

@@ -13,6 +13,7 @@ mod mailbox;
 mod manager;
 mod repair;
 mod status;
+mod stream;
 mod threads;
 mod throttle;
 

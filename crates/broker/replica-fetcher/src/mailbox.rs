@@ -20,6 +20,8 @@ pub(crate) struct FetcherMailbox {
     checkpointed: Mutex<Vec<TopicIdPartition>>,
     /// The partitions for which a download from tiered storage has ended.
     downloaded: Mutex<Vec<TopicIdPartition>>,
+    /// The partitions that have left the stream.
+    returned: Mutex<Vec<TopicIdPartition>>,
     is_stopping: AtomicBool,
     change_notify: Notify,
 }
@@ -52,6 +54,15 @@ impl FetcherMailbox {
         std::mem::take(&mut *self.downloaded.lock())
     }
 
+    pub(crate) fn report_returned(&self, keys: impl IntoIterator<Item = TopicIdPartition>) {
+        self.returned.lock().extend(keys);
+        self.change_notify.notify_one();
+    }
+
+    pub(crate) fn take_returned(&self) -> Vec<TopicIdPartition> {
+        std::mem::take(&mut *self.returned.lock())
+    }
+
     /// Asks the fetcher to return its partitions and exit once it has no response to process.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -62,11 +73,13 @@ impl FetcherMailbox {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Returns whether a partition was added, removed or checkpointed, a download has ended, or the fetcher must stop.
+    /// Returns whether a partition was added, removed, checkpointed or returned, a download has ended, or the fetcher
+    /// must stop.
     pub(crate) fn has_changes(&self) -> bool {
         !self.changes.lock().is_empty()
             || !self.checkpointed.lock().is_empty()
             || !self.downloaded.lock().is_empty()
+            || !self.returned.lock().is_empty()
             || self.is_stopping()
     }
 

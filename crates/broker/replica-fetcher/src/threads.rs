@@ -37,25 +37,22 @@ impl FetcherJob {
         is_first_thread: bool,
     ) {
         let shared = &deps.replicas.peers;
-        let new_pool = |index| {
-            shared
-                .new_connection_pool(index)
-                .unwrap_or_else(|| Arc::clone(shared))
-        };
 
         // The shared transport runs on the first thread's event loop, so only a fetcher there uses it.
         let fetches = if is_first_thread && self.index == 0 {
             Arc::clone(shared)
         } else {
-            new_pool(self.index)
+            shared
+                .new_connection_pool(self.index)
+                .unwrap_or_else(|| Arc::clone(shared))
         };
         // Pools that send to the same leader need distinct indexes, and the lower ones are taken by fetches.
-        let acknowledgements = new_pool(MAX_FETCHERS_PER_LEADER + self.index);
+        let stream = shared.new_connection_pool(MAX_FETCHERS_PER_LEADER + self.index);
 
         let fetcher = Fetcher::new(
             Arc::clone(deps),
             self.leader,
-            [fetches, acknowledgements],
+            (fetches, stream),
             self.mailbox,
             Rc::clone(commit_state),
         );

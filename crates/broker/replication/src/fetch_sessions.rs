@@ -5,15 +5,17 @@
 //! reports a change, so the cost of a fetch depends on what has changed and not on the size of the session. A partition
 //! reports a change with its *token*, which is its position in the session.
 //!
-//! A follower that [reads ahead](crate::ReadAheadStep) may discard any part of the response to a continuation. The
-//! session therefore keeps the positions of a series apart from the listed ones, and drops them with the series.
+//! A partition whose response has all records up to the high watermark is *drained*. If the next request moves its fetch
+//! offset there, it is idle without being read again.
 
 mod cache;
+mod token_set;
 
 use crate::fetch_rotation::{FetchRotation, FetchTurn};
-use crate::{FetchPurpose, FollowerIdentity, Isolation, ReadPosition};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::{FollowerIdentity, Isolation};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use token_set::TokenSet;
 use types::{ErrorCode, Uuid};
 
 pub use cache::{FetchClient, FetchSessionCache, SessionCounters};
@@ -53,8 +55,6 @@ pub struct PartitionRequest {
     pub bytes_max: i32,
     /// The fetching replica's log start offset; -1 for a consumer.
     pub log_start: i64,
-    /// The purpose of the request that last listed the partition.
-    pub purpose: FetchPurpose,
 }
 
 /// Everything besides a partition's state and request that determines its response. If it changes, no partition is
@@ -80,8 +80,6 @@ pub struct SessionRequest {
     pub forgotten_partitions: Vec<PartitionKey>,
     /// Whether topics are identified by ID.
     pub uses_topic_ids: bool,
-    /// Whether the request continues from the end of the previous response. It then lists and forgets no partitions.
-    pub is_continuation: bool,
     /// The reader.
     pub context: FetchContext,
 }
@@ -126,8 +124,8 @@ pub struct PartitionResponseSummary {
     pub failed: bool,
     /// Whether the client has everything, and the partition will report its next change.
     pub is_idle: bool,
-    /// The position after the returned records, if the follower reads ahead.
-    pub end: Option<ReadPosition>,
+    /// Whether the records reach the high watermark, and the partition will report its next change.
+    pub is_drained: bool,
 }
 
 impl PartitionResponseSummary {
@@ -142,23 +140,26 @@ impl PartitionResponseSummary {
     }
 }
 
-/// What the responses of a series have contained for one partition.
-#[derive(Clone, Copy)]
-enum SentInSeries {
-    /// Only its offsets or an error.
-    Status,
-    RecordsUpTo(ReadPosition),
-}
-
 struct CachedPartition {
     key: PartitionKey,
     request: PartitionRequest,
     high_watermark: i64,
     log_start: i64,
     tombstone_removal_offset: i64,
+    is_drained: bool,
 }
 
 impl CachedPartition {
+    /// Returns whether `request` only confirms that the client has received the last response.
+    fn is_idle_after(&self, request: &PartitionRequest) -> bool {
+        let moved = PartitionRequest {
+            fetch_offset: self.high_watermark,
+            ..self.request
+        };
+
+        self.is_drained && *request == moved
+    }
+
     /// Makes the next response include the partition's offsets, even if they have not changed.
     fn forget_sent_offsets(&mut self) {
         self.high_watermark = UNSENT_OFFSET;
@@ -172,6 +173,7 @@ impl CachedPartition {
             || self.tombstone_removal_offset != fetched.tombstone_removal_offset;
 
         self.tombstone_removal_offset = fetched.tombstone_removal_offset;
+        self.is_drained = fetched.is_drained;
         if fetched.failed {
             self.forget_sent_offsets();
         } else {
@@ -195,11 +197,7 @@ pub struct FetchSession {
     /// The token at which the next response starts.
     rotation: FetchRotation<usize>,
     /// The tokens of the partitions that are not idle.
-    active: BTreeSet<usize>,
-    /// Whether the latest request is a continuation.
-    is_continuing: bool,
-    /// What the current series has sent, by token.
-    series: BTreeMap<usize, SentInSeries>,
+    active: TokenSet,
 }
 
 impl FetchSession {
@@ -213,9 +211,7 @@ impl FetchSession {
             partitions: Vec::new(),
             tokens: BTreeMap::new(),
             rotation: FetchRotation::default(),
-            active: BTreeSet::new(),
-            is_continuing: false,
-            series: BTreeMap::new(),
+            active: TokenSet::default(),
         }
     }
 
@@ -269,18 +265,6 @@ impl FetchSession {
             self.epoch + 1
         };
 
-        self.is_continuing = request.is_continuation;
-        if self.is_continuing {
-            let is_unchanged =
-                request.partitions.is_empty() && request.forgotten_partitions.is_empty();
-            assert!(
-                is_unchanged,
-                "a continuation changes the session's partitions"
-            );
-        } else {
-            self.end_series();
-        }
-
         self.rotation.begin_response();
         let removed = self.remove_partitions(request.forgotten_partitions);
         for (key, partition) in request.partitions {
@@ -296,21 +280,13 @@ impl FetchSession {
         Ok(removed)
     }
 
-    /// Makes the next response repeat everything that the series has reported.
-    fn end_series(&mut self) {
-        for token in std::mem::take(&mut self.series).into_keys() {
-            self.cached_mut(token).forget_sent_offsets();
-            self.active.insert(token);
-        }
-    }
-
     fn cached_mut(&mut self, token: usize) -> &mut CachedPartition {
         self.partitions[token]
             .as_mut()
             .expect("a token should refer to a cached partition")
     }
 
-    /// Adds a partition or replaces its request, and activates it. Returns its token.
+    /// Adds a partition or replaces its request, and activates it unless it is known to be idle. Returns its token.
     fn add_partition(&mut self, key: PartitionKey, request: PartitionRequest) -> usize {
         let next_token = self.partitions.len();
         let token = *self.tokens.entry(key.clone()).or_insert(next_token);
@@ -323,10 +299,14 @@ impl FetchSession {
                 high_watermark: UNSENT_OFFSET,
                 log_start: UNSENT_OFFSET,
                 tombstone_removal_offset: UNSENT_OFFSET,
+                is_drained: false,
             }));
         }
 
         let cached = self.cached_mut(token);
+        let is_idle = cached.is_idle_after(&request);
+        cached.is_drained = false;
+
         // If the partition's leader epoch has changed, send its offsets again. A follower discards a response that
         // arrives after an epoch change, so it may have missed them.
         if cached.request.current_leader_epoch != request.current_leader_epoch {
@@ -334,7 +314,11 @@ impl FetchSession {
         }
         cached.request = request;
 
-        self.active.insert(token);
+        if is_idle {
+            self.active.remove(token);
+        } else {
+            self.active.insert(token);
+        }
         token
     }
 
@@ -345,7 +329,7 @@ impl FetchSession {
                 return false;
             };
             self.partitions[token] = None;
-            self.active.remove(&token);
+            self.active.remove(token);
             true
         });
 
@@ -358,6 +342,9 @@ impl FetchSession {
     /// Frees the entries of removed partitions. The others get new tokens, so they must all be read again.
     fn compact(&mut self) {
         self.partitions.retain(Option::is_some);
+        for cached in self.partitions.iter_mut().flatten() {
+            cached.is_drained = false;
+        }
         self.partitions.shrink_to_fit();
         self.tokens = self
             .partitions
@@ -373,19 +360,9 @@ impl FetchSession {
     fn to_read(&self, token: usize) -> Option<PartitionToRead> {
         let cached = self.partitions.get(token)?.as_ref()?;
 
-        let mut request = cached.request;
-        if self.is_continuing {
-            request.purpose = FetchPurpose::RecordsOnly;
-
-            if let Some(SentInSeries::RecordsUpTo(end)) = self.series.get(&token) {
-                request.fetch_offset = end.offset.0;
-                request.last_fetched_epoch = end.last_epoch.0;
-            }
-        }
-
         Some(PartitionToRead {
             key: cached.key.clone(),
-            request,
+            request: cached.request,
             token,
         })
     }
@@ -395,18 +372,23 @@ impl FetchSession {
     pub fn active_partitions(&self) -> Vec<PartitionToRead> {
         let start = self.rotation.start_after().map_or(0, |token| token + 1);
 
-        let tokens = self.active.range(start..).chain(self.active.range(..start));
-        tokens.filter_map(|token| self.to_read(*token)).collect()
+        let mut partitions = Vec::with_capacity(self.active.len());
+        partitions.extend(self.active.iter().filter_map(|token| self.to_read(token)));
+
+        let before_start = partitions.partition_point(|partition| partition.token < start);
+        partitions.rotate_left(before_start);
+        partitions
     }
 
     /// Activates the partitions that have reported a change, and returns those that were idle. Ignores the tokens of
     /// removed partitions.
     pub fn activate(&mut self, tokens: &[usize]) -> Vec<PartitionToRead> {
-        let mut activated = Vec::new();
+        let mut activated = Vec::with_capacity(tokens.len());
         for &token in tokens {
             let Some(partition) = self.to_read(token) else {
                 continue;
             };
+            self.cached_mut(token).is_drained = false;
 
             let was_idle = self.active.insert(token);
             if was_idle {
@@ -428,19 +410,12 @@ impl FetchSession {
 
         // A full fetch can list a partition twice. The last entry decides, because the session stores its request.
         if fetched.is_idle {
-            self.active.remove(&token);
+            self.active.remove(token);
         } else {
             self.active.insert(token);
         }
 
-        let is_included = has_changed || fetched.must_respond;
-        if let Some(end) = fetched.end {
-            self.series.insert(token, SentInSeries::RecordsUpTo(end));
-        } else if is_included && self.is_continuing {
-            self.series.entry(token).or_insert(SentInSeries::Status);
-        }
-
-        is_included
+        has_changed || fetched.must_respond
     }
 }
 

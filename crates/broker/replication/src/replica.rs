@@ -25,11 +25,12 @@
 
 mod compaction;
 mod slow_followers;
+mod streamed;
 
-use crate::{FetchMode, FetchPurpose};
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 pub use compaction::LeaderCompactionState;
+pub use streamed::StreamedProgress;
 
 /// The number of times that a follower may request the same records before the leader verifies them.
 const SUSPICIOUS_SEND_COUNT: u8 = 6;
@@ -95,8 +96,8 @@ pub struct DisabledSafetyChecks {
     pub skip_catch_up_before_join: types::NegativeControl,
     /// Disables the rule that, with fsync durability, only records that are on disk count toward the high watermark.
     pub skip_durable_high_watermark: types::NegativeControl,
-    /// Disables the rule that a fetch which reads ahead acknowledges nothing.
-    pub acknowledge_read_ahead: types::NegativeControl,
+    /// Disables the rule that records on a replication stream count only once the follower has acknowledged them.
+    pub count_sent_records: types::NegativeControl,
 }
 
 /// The leader's view of one follower.
@@ -436,7 +437,9 @@ impl Replica {
         }
     }
 
-    fn isr_contains(&self, follower: NodeId) -> bool {
+    /// Returns whether `follower` is in the ISR.
+    #[must_use]
+    pub fn isr_contains(&self, follower: NodeId) -> bool {
         self.peers
             .as_ref()
             .is_some_and(|peers| peers.isr.contains(&follower))
@@ -602,34 +605,6 @@ impl Replica {
         self.advance_high_watermark()
     }
 
-    /// Works like [`Replica::on_follower_fetch`], for an acknowledgement between two fetches.
-    ///
-    /// A follower has caught up when it reaches the log end offset of its previous fetch. One that reads ahead
-    /// acknowledges several times per round trip, so that target must not move on with each acknowledgement.
-    pub fn on_follower_acknowledgement(
-        &mut self,
-        now: MonotonicTime,
-        follower: FollowerIdentity,
-        offset: Offset,
-    ) -> bool {
-        let Some(progress) = self.progress_mut(follower.node) else {
-            return false;
-        };
-        let target = progress.last_fetch_log_end;
-        let fetched_at = progress.last_fetch_time;
-
-        let has_advanced = self.on_follower_fetch(now, follower, offset);
-
-        if offset < target
-            && let Some(progress) = self.progress_mut(follower.node)
-        {
-            progress.last_fetch_log_end = target;
-            progress.last_fetch_time = fetched_at;
-        }
-
-        has_advanced
-    }
-
     /// Records on the leader that a follower was still waiting for new records at `time`, in a fetch that skipped this
     /// partition because nothing had been appended. A follower that had all records was therefore caught up then.
     pub fn on_follower_waiting(&mut self, node: NodeId, time: MonotonicTime) {
@@ -641,16 +616,6 @@ impl Replica {
             progress.last_caught_up = progress.last_caught_up.max(time);
             progress.last_fetch_time = progress.last_fetch_time.max(time);
         }
-    }
-
-    /// Returns whether a fetch proves that the follower has stored the records below its offset.
-    #[must_use]
-    pub fn is_acknowledgement(&self, mode: FetchMode) -> bool {
-        if mode == FetchMode::CONTINUATION {
-            return self.disabled_checks.acknowledge_read_ahead.is_active();
-        }
-
-        mode.purpose != FetchPurpose::RecordsOnly
     }
 
     /// Returns the log start offset and the fetch offset of a follower's last recorded fetch.

@@ -186,7 +186,7 @@ impl SessionlessFetch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{FetchPurpose, Isolation, SessionTopic};
+    use crate::{Isolation, SessionTopic};
     use types::Uuid;
 
     const CONTEXT: FetchContext = FetchContext {
@@ -207,7 +207,6 @@ mod tests {
             last_fetched_epoch: -1,
             bytes_max: 100,
             log_start: -1,
-            purpose: FetchPurpose::Standard,
         };
 
         let keys = indexes.iter().map(|&index| PartitionKey {

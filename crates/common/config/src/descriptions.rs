@@ -275,7 +275,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("remote.log.storage.system.enable", "Whether tiered storage is enabled on the node."),
     ("remote.storage.enable", "Whether the topic's closed segments are uploaded to tiered storage."),
     ("replica.fetch.backoff.ms", "The maximum time in ms that a follower waits after a failed fetch. A partition's backoff starts at 4 ms and doubles up to this limit."),
-    ("replica.fetch.max.bytes", "The number of bytes per partition that a follower requests in one fetch, which limits a partition to this much per round trip. A throttled replica requests at most 1 MiB. The first batch is returned even if it is larger."),
+    ("replica.fetch.max.bytes", "The number of bytes per partition that a follower requests in one response. A throttled replica requests at most 1 MiB. The first batch is returned even if it is larger."),
     ("replica.fetch.min.bytes", "The minimum size in bytes of a response to a follower's fetch, unless the wait time expires first."),
     ("replica.fetch.response.max.bytes", "The maximum size in bytes of a response to a follower's fetch."),
     ("replica.fetch.wait.max.ms", "The time in ms that a follower's fetch can wait for bytes."),

@@ -206,6 +206,8 @@ pub enum ApiKey {
     RestorePartition = 20012,
     /// RestoreMetadata.
     RestoreMetadata = 20013,
+    /// Replicate.
+    Replicate = 20020,
 }
 
 impl ApiKey {
@@ -311,6 +313,7 @@ impl ApiKey {
         ApiKey::PrepareBackup,
         ApiKey::RestorePartition,
         ApiKey::RestoreMetadata,
+        ApiKey::Replicate,
     ];
 
     /// Returns the API with this key, or `None` if it is unknown.
@@ -417,6 +420,7 @@ impl ApiKey {
             20011 => Some(ApiKey::PrepareBackup),
             20012 => Some(ApiKey::RestorePartition),
             20013 => Some(ApiKey::RestoreMetadata),
+            20020 => Some(ApiKey::Replicate),
             _ => None,
         }
     }
@@ -1435,6 +1439,16 @@ impl ApiKey {
                 broker: true,
                 controller: true,
                 forwardable: true,
+                cluster_action: true,
+            },
+            ApiKey::Replicate => Row {
+                name: "Replicate",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
                 cluster_action: true,
             },
         }

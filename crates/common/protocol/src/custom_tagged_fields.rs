@@ -97,17 +97,11 @@ pub const CONFIRMED_LEADER_EPOCH_TAG: u32 = 10_042;
 /// offset reset, so that the share coordinator keeps any state that the partition already has. The value is empty.
 pub const KEEP_SHARE_STATE_TAG: u32 = 10_043;
 
-/// The tag for pipelined replication and read-ahead (docs/rfcs/0009-read-ahead.md).
+/// The tag with which a follower offers to replicate over a stream (docs/rfcs/0011-rounds.md), in a Fetch request that
+/// creates a session. A leader that serves Replicate requests sets it in its response. The value is empty.
 ///
-/// - In a follower's Fetch request, the first byte is 0 for a standard fetch, 1 for a fetch that does not acknowledge
-///   the records below its offsets, and 2 for one that only acknowledges them. An optional second byte is 1 for the
-///   first fetch of a series, and 2 for a continuation.
-/// - In the response that creates a fetch session, an empty value means that the leader understands the first byte,
-///   and any other value that it also understands the second. A follower must use neither without that announcement,
-///   because Kafka would take every fetch for an acknowledgement.
-/// - On a partition in the response to a continuation, the value is the position from which the leader has read: the
-///   `int64` offset, and the `int32` epoch of the batch before it.
-pub const FETCH_PURPOSE_TAG: u32 = 10_050;
+/// Version 0.1.0 sends and understands tag 10,050 in the same places, so that number must not be reused.
+pub const REPLICATION_STREAM_TAG: u32 = 10_051;
 
 /// The tag that identifies a client's request, so that the controller executes it at most once. In an Envelope request,
 /// the value is a 16-byte ID, the `int64` metadata offset before the first attempt, and a `bool` that marks a retry. In

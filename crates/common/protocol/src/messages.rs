@@ -214,6 +214,8 @@ pub mod remove_topic_record;
 pub mod remove_user_scram_credential_record;
 pub mod renew_delegation_token_request;
 pub mod renew_delegation_token_response;
+pub mod replicate_request;
+pub mod replicate_response;
 pub mod request_header;
 pub mod response_header;
 pub mod restore_metadata_request;

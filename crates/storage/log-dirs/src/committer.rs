@@ -473,7 +473,7 @@ impl Committer {
                     skipped.large.push((member, ticket));
                 }
                 Ok(Some(ticket)) => {
-                    commit.bytes += ticket.unsynced_bytes();
+                    commit.bytes += ticket.commit_bytes();
                     selected.members.push(member);
                     selected.pending_syncs.push(ticket);
                 }

@@ -3,7 +3,7 @@
 //! The logs report their own changes. A log remembers that it has done so, and takes a shared lock only for its first
 //! change after each flush or checkpoint.
 
-use crate::pending_sync::WriteAheadKey;
+use crate::wal_block::WriteAheadKey;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

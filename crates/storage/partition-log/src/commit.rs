@@ -6,13 +6,10 @@
 use crate::bulk_sync::{BulkSync, sync_dir_if_exists};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use crate::pending_sync::{MAX_WAL_BYTES_PER_LOG, PendingLogFlush, PendingLogSync};
+use crate::pending_sync::{FILES_MAX, MAX_WAL_BYTES_PER_LOG, PendingLogFlush, PendingLogSync};
 use crate::write_ahead::{WriteAheadLog, write_back_chunk_end};
 use std::path::{Path, PathBuf};
 
-/// If a group commit (one shared disk sync) covers at most this many files, they are synced directly instead of through
-/// the write-ahead file, unless the log directory is busy. For measurements, see docs/rfcs/0002-write-ahead.md.
-const FILES_MAX: usize = 2;
 /// Maximum number of newly appended bytes that `write_back_growing_file` writes beyond the range that it was given.
 /// Without a limit, continuous appends could keep the disk sync from ever finishing.
 const MAX_WRITE_BACK_GROWTH_BYTES: u64 = 16 << 20;
@@ -110,20 +107,23 @@ fn make_durable(
     Ok(method)
 }
 
-/// Makes the writes of `tickets` durable with the write-ahead file. Returns false, having synced nothing, if that is
-/// not cheaper or not possible.
+/// Makes the writes of `tickets` durable with the write-ahead file. Returns false if that is not cheaper or not
+/// possible. A round of the journal among them is written or abandoned in either case.
 fn sync_writes_through_wal(
     disk: &dyn Disk,
     root: &Path,
     write_ahead: &WriteAheadLog,
     tickets: &[PendingLogSync],
 ) -> Result<bool, DiskError> {
-    if !should_use_wal(write_ahead, tickets) {
-        return Ok(false);
-    }
-
-    let is_appended = write_ahead.append(tickets)?;
+    let is_appended = should_use_wal(write_ahead, tickets) && write_ahead.append(tickets)?;
     if !is_appended {
+        if let Some(ticket) = tickets
+            .iter()
+            .find(|ticket| ticket.pending_round().is_some())
+        {
+            // If this fails, the round is abandoned, and its logs ask for commits of their own.
+            let _is_written = write_ahead.append(std::slice::from_ref(ticket))?;
+        }
         return Ok(false);
     }
 
@@ -142,7 +142,10 @@ fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bo
         bytes += ticket.unsynced_bytes();
     }
 
-    if files == 0 || tickets.iter().any(|ticket| ticket.bypasses_wal) {
+    let has_round = tickets
+        .iter()
+        .any(|ticket| ticket.pending_round().is_some());
+    if (files == 0 && !has_round) || tickets.iter().any(|ticket| ticket.bypasses_wal) {
         return false;
     }
 
@@ -153,7 +156,7 @@ fn should_use_wal(write_ahead: &WriteAheadLog, tickets: &[PendingLogSync]) -> bo
         return false;
     }
 
-    files > FILES_MAX || write_ahead.is_busy_for(files)
+    has_round || files > FILES_MAX || write_ahead.is_busy_for(files)
 }
 
 fn distinct_dirs<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {

@@ -24,6 +24,7 @@ mod epochs;
 mod error;
 mod file_names;
 mod index;
+mod journal;
 mod legacy_format;
 mod log;
 mod log_config;
@@ -31,11 +32,13 @@ mod mem_disk;
 mod open_files;
 mod partition_dir;
 mod pending_sync;
+mod prefetch;
 mod producers;
 mod removal;
 mod segment;
 mod topic_id;
 mod txn_index_checksum;
+mod wal_block;
 mod write_ahead;
 
 pub use bulk_sync::{BulkSync, ParallelRunner};
@@ -63,6 +66,7 @@ pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};
 pub use file_names::parse_file_name;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
+pub use journal::{EntryOutcome, Journal, JournalRound, JournalTag, RoundNumber};
 pub use legacy_format::check_message_format;
 pub use log::{
     AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats,
@@ -78,13 +82,15 @@ pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;
 pub use partition_dir::PartitionDirPath;
-pub use pending_sync::{FlushScope, PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
+pub use pending_sync::{FlushScope, PendingLogFlush, PendingLogSync, UnsyncedWrite};
+pub use prefetch::{prefetch, prefetch_spare};
 pub use producers::{
     ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard,
 };
 pub use removal::{RemovalReason, log_remote_removal};
 pub use segment::WriteMode;
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
+pub use wal_block::WriteAheadKey;
 pub use write_ahead::{
     STALE_WAL_FILE, WAL_MARKER_DIR, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit,
     WalReplayStats, WriteAheadLog, replay,

@@ -17,6 +17,7 @@ mod flush;
 mod follower_append;
 mod future_replica;
 mod interrupted_txns;
+mod journaling;
 mod list_change;
 mod max_timestamp;
 mod max_timestamp_scan;
@@ -52,7 +53,7 @@ use crate::{OffsetEntry, TimeEntry, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
-use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp};
 
 pub use compaction::CleanableStats;
 pub use files::SEGMENT_LIST_FILE;
@@ -173,11 +174,12 @@ pub struct Log {
     /// `None` unless a segment was missing when the log was opened. Boxed because that is rare.
     txns_at_gaps: Option<Box<txns_at_gaps::TxnsAtGaps>>,
     /// The write-ahead file, which can make appends durable before the segments are synced, and the topic ID that
-    /// identifies this log's entries in that file.
-    wal: Option<(Arc<WriteAheadLog>, Uuid)>,
-    /// Cached progress of the search for the largest timestamp in a segment whose first records have been deleted. See
-    /// the `max_timestamp` module.
-    max_timestamp_scan: Option<Box<max_timestamp_scan::MaxTimestampScan>>,
+    /// identifies this log's entries in that file. The alignment of a `Uuid` would add padding to every partition.
+    wal: Option<(Arc<WriteAheadLog>, [u8; 16])>,
+    /// `None` until the log adds a batch to the journal.
+    journaled: Option<Box<journaling::Journaled>>,
+    /// Whether the last ticket was too large for the journal, so that the next batches probably are too.
+    is_bulk_writer: bool,
     /// The removal that is being prepared. See the `unlisting` module.
     unlisting: Weak<Unlisting>,
     /// The error that took the log offline.
@@ -801,6 +803,7 @@ impl Log {
 
     /// Closes the file descriptors of segments with no unsynced data.
     pub fn release_files(&mut self) {
+        self.skip_journaled_bytes();
         self.segments
             .iter_mut()
             .for_each(Segment::release_resources);

@@ -4,32 +4,20 @@
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
 use crate::error::DiskError;
 use crate::file_names::segment_file_path;
+use crate::journal::JournalRound;
+use crate::wal_block::WriteAheadKey;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use types::{Offset, Uuid};
+use types::Offset;
 
+/// If a group commit (one shared disk sync) covers at most this many files, they are synced directly instead of through
+/// the write-ahead file, unless the log directory is busy. For measurements, see docs/rfcs/0002-write-ahead.md.
+pub(crate) const FILES_MAX: usize = 2;
+/// A log's commit of at most this many bytes is always cheaper to write twice than to sync in its segment.
+pub(crate) const SMALL_COMMIT_BYTES: u64 = 32 << 10;
 /// The most bytes of one log that are worth writing to the write-ahead file. With more data, device throughput is the
 /// bottleneck, so writing the data twice would cost more than syncing the segment.
 pub(crate) const MAX_WAL_BYTES_PER_LOG: u64 = 128 << 10;
-
-/// Identifies a log in the write-ahead file by its directory name and topic ID. The ID is needed because a recreated
-/// topic reuses the directory name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WriteAheadKey {
-    /// The partition directory's name.
-    pub dir_name: Arc<str>,
-    /// The topic ID from the directory's `partition.metadata`.
-    pub topic_id: Uuid,
-}
-
-impl WriteAheadKey {
-    /// Returns the partition index in the directory's name, or `None` if the name does not end in one.
-    #[must_use]
-    pub fn partition_index(&self) -> Option<i32> {
-        let (_, partition) = self.dir_name.rsplit_once('-')?;
-        partition.parse().ok()
-    }
-}
 
 /// A byte range of a segment that is not yet durable. Its end may exist only in the file's tail.
 #[derive(Clone, Debug)]
@@ -112,9 +100,38 @@ pub struct PendingLogSync {
     /// Whether the segments must be synced directly: because the data is not worth writing twice, or so that this sync
     /// runs concurrently with the write-ahead file's.
     pub bypasses_wal: bool,
+    /// The round to write, if this ticket is the journal's and not a log's.
+    pub round: Option<Arc<JournalRound>>,
 }
 
 impl PendingLogSync {
+    /// Returns the ticket that commits a round of the journal.
+    #[must_use]
+    pub fn for_round(round: JournalRound) -> Self {
+        Self {
+            writes: Vec::new(),
+            dirs: Vec::new(),
+            end_offset: Offset::NONE,
+            truncation_count: 0,
+            log_dir_truncation_count: 0,
+            key: None,
+            is_low_priority: false,
+            bypasses_wal: false,
+            round: Some(Arc::new(round)),
+        }
+    }
+
+    /// Returns the ticket's round, unless it has none or a commit has dealt with it.
+    pub(crate) fn pending_round(&self) -> Option<&JournalRound> {
+        self.round.as_deref().filter(|round| round.is_pending())
+    }
+
+    /// Returns the number of bytes that a commit makes durable for this ticket.
+    #[must_use]
+    pub fn commit_bytes(&self) -> u64 {
+        self.unsynced_bytes() + self.round.as_ref().map_or(0, |round| round.bytes())
+    }
+
     /// Returns the total size of the unsynced byte ranges.
     #[must_use]
     pub fn unsynced_bytes(&self) -> u64 {

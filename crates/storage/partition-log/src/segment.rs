@@ -63,7 +63,7 @@ impl LocatedBatch {
 }
 
 /// The largest timestamp of some batches, and the last offset of the batch that contains it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MaxTimestamp {
     pub(crate) timestamp: Timestamp,
     pub(crate) offset: Offset,

@@ -30,7 +30,6 @@
 //! if no sync has failed. Because all logs of the directory share it, it holds their [`LogDirChanges`] and their
 //! [`TailCache`] too.
 
-mod block;
 mod bulk_commits;
 mod commits;
 mod erasure;
@@ -46,14 +45,14 @@ use crate::bulk_sync::{BulkSync, ParallelRunner};
 use crate::changes::LogDirChanges;
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, TailCache};
 use crate::error::DiskError;
-use crate::pending_sync::{PendingLogSync, UnsyncedWrite, WriteAheadKey};
-use block::{
-    ALIGNMENT_BYTES, CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record,
-    put_prev_block_count, put_truncation, seal_block,
+use crate::journal::{Journal, JournalRound};
+use crate::pending_sync::{FILES_MAX, PendingLogSync, UnsyncedWrite};
+use crate::wal_block::{
+    self, ALIGNMENT_BYTES, CONTROL_SLOT_POSITIONS, HEADER_BYTES, WalControlRecord, WriteAheadKey,
+    put_data_record, put_prev_block_count, put_truncation, seal_block,
 };
 use commits::CommitTracker;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -85,6 +84,8 @@ const TRUNCATION_RESERVE_BYTES: u64 = 16 * ALIGNMENT_BYTES;
 /// The buffer of one group commit (shared disk sync) is reused for the next one only if its capacity is at most this
 /// many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
+/// A round of the journal takes no more entries once it has this many bytes.
+const MAX_ROUND_BYTES: usize = 4 << 20;
 /// The memory limit of the tail cache in bytes, unless [`WriteAheadLog::with_tail_cache_bytes`] sets another.
 const DEFAULT_TAIL_CACHE_BYTES: usize = 1 << 20;
 
@@ -122,6 +123,7 @@ pub struct WriteAheadLog {
     commits: CommitTracker,
     changes: LogDirChanges,
     tail_cache: Arc<TailCache>,
+    journal: Arc<Journal>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     truncation_count: AtomicU64,
     /// Number of appends that did not fit in the active region since [`WriteAheadLog::take_overflows`] was called.
@@ -189,8 +191,9 @@ struct WalFileRegion {
 struct CoveredSegment {
     /// The position of the first such data.
     from: u64,
-    /// The file whose tail may hold some of that data. A file that the segment had opened earlier has written its tail.
-    file: Weak<OpenFile>,
+    /// The files whose tails may hold some of that data. There are several if the segment was closed and opened again,
+    /// because its tickets and its entries in the journal can reach the file in any order.
+    files: Vec<Weak<OpenFile>>,
 }
 
 impl WalState {
@@ -224,25 +227,36 @@ impl WalFileRegion {
 
     /// Starts an empty block, reusing `buffer`.
     fn start_block(&self, buffer: Vec<u8>) -> Vec<u8> {
-        let mut buffer = block::start_block(buffer);
+        let mut buffer = wal_block::start_block(buffer);
         if self.block_count == 0 && self.prev_region_block_count > 0 {
             put_prev_block_count(&mut buffer, self.prev_region_block_count);
         }
         buffer
     }
 
-    /// Records that a block of this region contains `write`, which belongs to the log `key`.
-    fn cover(&mut self, key: &WriteAheadKey, write: &UnsyncedWrite) {
-        let id = (Arc::clone(&key.dir_name), write.base);
-        let file = Arc::downgrade(&write.file);
+    /// Records that a block of this region has data from `position` on of a segment, which is open as `file`.
+    fn cover(&mut self, id: SegmentId, file: &Weak<OpenFile>, position: u64) {
+        let covered = self.segments.entry(id).or_insert(CoveredSegment {
+            from: position,
+            files: Vec::new(),
+        });
+        covered.from = covered.from.min(position);
 
-        match self.segments.entry(id) {
-            Entry::Occupied(mut covered) => covered.get_mut().file = file,
-            Entry::Vacant(vacant) => {
-                let from = write.start;
-                vacant.insert(CoveredSegment { from, file });
-            }
+        if !covered.files.iter().any(|known| known.ptr_eq(file)) {
+            covered.files.retain(|known| known.strong_count() > 0);
+            covered.files.push(Weak::clone(file));
         }
+    }
+
+    /// Prepares the unsealed block of a round to be this region's next one.
+    fn adopt_block(&self, block: Vec<u8>) -> Vec<u8> {
+        if self.block_count > 0 {
+            return block;
+        }
+
+        let mut first = self.start_block(Vec::new());
+        first.extend_from_slice(&block[HEADER_BYTES..]);
+        first
     }
 
     fn has_data_for(&self, dir: &Arc<str>) -> bool {
@@ -291,6 +305,7 @@ impl WriteAheadLog {
         };
 
         let failure = Arc::default();
+        let max_round_bytes = usize::try_from(region_bytes / 8).unwrap_or(usize::MAX);
         Self {
             disk,
             root: root.to_owned(),
@@ -304,6 +319,7 @@ impl WriteAheadLog {
             commits: CommitTracker::default(),
             changes: LogDirChanges::default(),
             tail_cache: Arc::new(TailCache::new(DEFAULT_TAIL_CACHE_BYTES, &failure)),
+            journal: Arc::new(Journal::new(max_round_bytes.min(MAX_ROUND_BYTES))),
             failure,
             truncation_count: AtomicU64::new(0),
             overflows: AtomicU64::new(0),
@@ -342,6 +358,12 @@ impl WriteAheadLog {
     #[must_use]
     pub fn tail_cache(&self) -> &Arc<TailCache> {
         &self.tail_cache
+    }
+
+    /// Returns the journal, to which the attached logs can add their small batches.
+    #[must_use]
+    pub fn journal(&self) -> &Arc<Journal> {
+        &self.journal
     }
 
     /// Returns the way to sync many files of this log directory while the node serves traffic.
@@ -457,7 +479,7 @@ impl WriteAheadLog {
     /// of `tickets` whose `key` is `None` are skipped.
     ///
     /// Returns false if the file has no space, or if a log was truncated after one of the entries was created. The
-    /// caller must then sync the segments instead.
+    /// caller must then sync the segments instead. A round of the journal is then abandoned, unless a ticket was stale.
     ///
     /// # Errors
     ///
@@ -487,52 +509,93 @@ impl WriteAheadLog {
             return Ok(false);
         }
 
-        let data_bytes = keyed_writes(tickets)
-            .map(|(_, write)| write.end - write.start)
-            .sum();
-        if !self.fits_in_active_region(inner, data_bytes) {
-            self.overflows.fetch_add(1, Ordering::Relaxed);
-            return Ok(false);
-        }
+        let round = tickets.iter().find_map(PendingLogSync::pending_round);
+        let written = self.write_tickets(inner, tickets, round)?;
 
-        let mut buffer = self.build_block(inner, tickets)?;
-
-        // With its headers and padding, the block is larger than its data.
-        if !self.fits_in_active_region(inner, aligned_block_bytes(buffer.len())) {
-            inner.buffer = buffer;
-            self.overflows.fetch_add(1, Ordering::Relaxed);
-            return Ok(false);
-        }
-
-        let Some(padded_bytes) = self.allocate_block(inner, buffer.len()) else {
+        let Some(block) = written else {
+            if let Some(round) = round {
+                round.abandon(&self.journal);
+            }
             return Ok(false);
         };
-        self.write_block(inner, &mut buffer, padded_bytes)?;
-        for (key, write) in keyed_writes(tickets) {
-            inner.active.cover(key, write);
-        }
-
-        // The next block reuses the buffer, unless this one was unusually large.
-        buffer.clear();
-        if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {
-            inner.buffer = buffer;
-        }
+        self.on_block_written(inner, tickets, round, block);
         Ok(true)
     }
 
-    /// Returns an unsealed block with the writes of `tickets`, in the reused buffer of `inner`.
-    fn build_block(
+    /// Writes and syncs one block with `round` and the writes of `tickets`, and returns it. Returns `None` if the
+    /// round's series has ended, or if the active region or the disk has no room.
+    fn write_tickets(
         &self,
         inner: &mut WalState,
         tickets: &[PendingLogSync],
-    ) -> Result<Vec<u8>, DiskError> {
-        let mut buffer = inner.active.start_block(std::mem::take(&mut inner.buffer));
-        for (key, write) in keyed_writes(tickets) {
-            put_data_record(&mut buffer, key, write, |bytes| {
-                write.read(self.disk.as_ref(), &self.root, key, bytes)
-            })?;
+        round: Option<&JournalRound>,
+    ) -> Result<Option<Vec<u8>>, DiskError> {
+        let ticket_bytes: u64 = keyed_writes(tickets)
+            .map(|(_, write)| write.end - write.start)
+            .sum();
+        if !self.fits_in_active_region(inner, ticket_bytes + round.map_or(0, JournalRound::bytes)) {
+            self.overflows.fetch_add(1, Ordering::Relaxed);
+            return Ok(None);
         }
-        Ok(buffer)
+
+        let mut block = match round.map(|round| round.take_block(&self.journal)) {
+            Some(Some(block)) => inner.active.adopt_block(block),
+            Some(None) => return Ok(None),
+            None => inner.active.start_block(std::mem::take(&mut inner.buffer)),
+        };
+        for (key, write) in keyed_writes(tickets) {
+            put_data_record(
+                &mut block,
+                key,
+                write.base,
+                write.start..write.end,
+                |bytes| write.read(self.disk.as_ref(), &self.root, key, bytes),
+            )?;
+        }
+
+        // With its headers and padding, the block is larger than its data.
+        if !self.fits_in_active_region(inner, aligned_block_bytes(block.len())) {
+            self.overflows.fetch_add(1, Ordering::Relaxed);
+            return Ok(None);
+        }
+
+        let Some(padded_bytes) = self.allocate_block(inner, block.len()) else {
+            return Ok(None);
+        };
+        self.write_block(inner, &mut block, padded_bytes)?;
+        Ok(Some(block))
+    }
+
+    /// Records the segments that have data in `block`, and decides whether the next small batches go to the journal.
+    fn on_block_written(
+        &self,
+        inner: &mut WalState,
+        tickets: &[PendingLogSync],
+        round: Option<&JournalRound>,
+        block: Vec<u8>,
+    ) {
+        let region = &mut inner.active;
+        let mut write_count = 0;
+        for (key, write) in keyed_writes(tickets) {
+            let id = (Arc::clone(&key.dir_name), write.base);
+            region.cover(id, &Arc::downgrade(&write.file), write.start);
+            write_count += 1;
+        }
+
+        match round {
+            Some(round) => {
+                write_count += round.on_written(block, region.generation, |segment, position| {
+                    let id = (Arc::clone(&segment.key.dir_name), segment.base);
+                    region.cover(id, &segment.file, position);
+                });
+            }
+            // The next block reuses the buffer, unless this one was unusually large.
+            None if block.capacity() <= MAX_REUSED_BUFFER_BYTES => inner.buffer = block,
+            None => {}
+        }
+
+        let is_worthwhile = write_count > FILES_MAX || self.is_busy_for(FILES_MAX);
+        self.journal.set_enabled(is_worthwhile);
     }
 
     /// Returns whether the active region can take `bytes` more, without using the space reserved for truncations.
@@ -682,6 +745,7 @@ impl WriteAheadLog {
     ) -> Result<bool, DiskError> {
         // Count the truncation even if no record is written, so that `append` refuses older pending syncs.
         self.truncation_count.fetch_add(1, Ordering::AcqRel);
+        self.journal.end_series();
 
         // Replay can restore nothing of a log that has no data in the file.
         if !inner.has_data_for(&key.dir_name) {
@@ -720,7 +784,7 @@ impl WriteAheadLog {
     #[cfg(test)]
     fn assume_tails_written(&self) {
         for segment in self.lock().active.segments.values_mut() {
-            segment.file = Weak::new();
+            segment.files.clear();
         }
     }
 
@@ -743,6 +807,7 @@ impl WriteAheadLog {
 
         self.run_unless_failed(|this, inner| {
             inner.file = None;
+            this.journal.end_series();
             remove_wal_file(this.disk.as_ref(), &this.root)?;
             remove_marker(this.disk.as_ref(), &this.root)?;
 

@@ -670,7 +670,7 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     }
     properties.set("num.replica.fetchers", (1 + options.seed % 3).to_string());
     if options.seed % 2 == 1 {
-        // A follower pipelines its fetches after a response of this size. One batch per fetch is too slow to catch up
+        // Small responses and ranges make a follower catch up in many steps. One batch per step is too slow to catch up
         // within the deadline that follows a degradation.
         let has_deadline = options.faults.degradations.iter().next().is_some()
             || options.swarm.is_some()

@@ -57,8 +57,8 @@ pub enum InjectedBug {
     IsrJoinedTooEarly,
     /// Records that are only in a follower's page cache count as replicated.
     FollowerAcksBeforeSync,
-    /// Records count as replicated as soon as a follower that reads ahead is sent the next ones.
-    ReadAheadAcknowledged,
+    /// Records count as replicated as soon as they are on a follower's stream.
+    SentRecordsCounted,
     /// A follower omits its last fetched epoch, so log divergence goes undetected.
     EpochNotCompared,
     /// A node forgets its Raft vote in a crash.
@@ -127,7 +127,7 @@ pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 12] = [
     InjectedBug::PendingIsrIgnored,
     InjectedBug::IsrJoinedTooEarly,
     InjectedBug::FollowerAcksBeforeSync,
-    InjectedBug::ReadAheadAcknowledged,
+    InjectedBug::SentRecordsCounted,
     InjectedBug::EpochNotCompared,
     InjectedBug::VoteNotPersisted,
     InjectedBug::ElrIgnored,
@@ -272,8 +272,8 @@ impl InjectedBug {
                 skip_durable_high_watermark: types::NegativeControl::new(
                     self == InjectedBug::FollowerAcksBeforeSync,
                 ),
-                acknowledge_read_ahead: types::NegativeControl::new(
-                    self == InjectedBug::ReadAheadAcknowledged,
+                count_sent_records: types::NegativeControl::new(
+                    self == InjectedBug::SentRecordsCounted,
                 ),
             },
             allow_unsafe_replica_recreate: types::NegativeControl::new(

@@ -31,6 +31,20 @@ mod waiters {
     pub(crate) mod signal;
 }
 
+#[path = "../../../broker/partition/src/partition"]
+#[expect(
+    dead_code,
+    reason = "other modules of the original crate use these items"
+)]
+mod partition {
+    use crate::primitives::atomic;
+
+    pub(crate) mod commit_gate;
+
+    /// Stands in for the partition to which a gate refers.
+    pub struct Partition;
+}
+
 #[path = "../../../broker/coordinator-runtime/src/coordinators/host"]
 mod host {
     use crate::primitives::atomic;
@@ -41,5 +55,7 @@ mod host {
 pub use host::pending_high_watermark::PendingHighWatermark;
 pub use log_dirs::committer::{Committer, GroupCommit, GroupCommitMember};
 pub use log_dirs::sync_latency::SyncTotals;
+pub use partition::Partition;
+pub use partition::commit_gate::CommitGate;
 pub use primitives::{Condvar, Mutex, MutexGuard, PrimitiveBug};
 pub use waiters::signal::WakeupSignal;

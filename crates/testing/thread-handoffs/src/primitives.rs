@@ -126,7 +126,9 @@ pub(crate) mod atomic {
     use super::PrimitiveBug;
     use std::ops::Deref;
 
-    pub(crate) use shuttle::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering, fence};
+    pub(crate) use shuttle::sync::atomic::{
+        AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering, fence,
+    };
 
     #[derive(Default)]
     pub(crate) struct AtomicUsize(shuttle::sync::atomic::AtomicUsize);

@@ -6,9 +6,10 @@ use shuttle::{Config, FailurePersistence, Runner, thread};
 use std::sync::Arc;
 use test_util::ManualClock;
 use thalweg_thread_handoffs::{
-    Committer, GroupCommitMember, Mutex, PendingHighWatermark, PrimitiveBug, WakeupSignal,
+    CommitGate, Committer, GroupCommitMember, Mutex, Partition, PendingHighWatermark, PrimitiveBug,
+    WakeupSignal,
 };
-use types::Offset;
+use types::{MonotonicTime, Offset};
 
 const SEED: u64 = 1;
 const SCHEDULES: usize = 1_000;
@@ -38,6 +39,7 @@ impl GroupCommitMember for AwaitedPartition {
             key: None,
             is_low_priority: false,
             bypasses_wal: false,
+            round: None,
         }))
     }
 
@@ -217,4 +219,80 @@ fn checker_detects_lock_holder_that_checks_before_it_unlocks() {
             drop(applied);
         });
     });
+}
+
+/// A leader whose log ends at offset 2, and whose followers have lanes 0 and 1.
+struct GatedLeader {
+    gate: CommitGate,
+    durable_end: Mutex<Offset>,
+    /// The high watermark, and the lanes of the ISR.
+    locked: Mutex<(Offset, u8)>,
+    /// A negative control: the gate learns of a new ISR only after the lanes have been read.
+    publishes_late: bool,
+}
+
+impl GatedLeader {
+    fn settle(&self, new_isr: Option<u8>) {
+        let mut locked = self.locked.lock();
+        let (high_watermark, isr) = &mut *locked;
+        *isr = new_isr.unwrap_or(*isr);
+
+        if !self.publishes_late {
+            self.gate.publish(Offset(0), *isr);
+        }
+        let required = (0..2).filter(|lane| *isr & (1 << lane) != 0);
+        let ends = required.map(|lane| self.gate.acknowledged_end(lane));
+        let durable_end = *self.durable_end.lock();
+        *high_watermark = ends.fold(durable_end, Offset::min).max(*high_watermark);
+
+        self.gate.publish(Offset(0), *isr);
+        self.gate.on_high_watermark(*high_watermark);
+    }
+}
+
+/// The leader's disk and one follower pass both records, while the other follower leaves the ISR after the first.
+fn pass_commit_gate(publishes_late: bool) {
+    let leader = Arc::new(GatedLeader {
+        gate: CommitGate::new(&Arc::new(Partition), Offset(0), Offset(0)),
+        durable_end: Mutex::default(),
+        locked: Mutex::default(),
+        publishes_late,
+    });
+    leader.settle(Some(0b11));
+
+    let parties = [(None, 2), (Some(0), 2), (Some(1), 1)].map(|(lane, last)| {
+        let leader = Arc::clone(&leader);
+        thread::spawn(move || {
+            for end in (1..=last).map(Offset) {
+                let needs_lock = if let Some(lane) = lane {
+                    leader.gate.on_acknowledged(lane, end, None)
+                } else {
+                    *leader.durable_end.lock() = end;
+                    leader.gate.on_durable(end, MonotonicTime(0))
+                };
+
+                if needs_lock {
+                    leader.settle(None);
+                }
+            }
+            if lane == Some(1) {
+                leader.settle(Some(0b01));
+            }
+        })
+    });
+    join_all(parties);
+
+    let (high_watermark, _) = *leader.locked.lock();
+    assert_eq!(high_watermark, Offset(2), "nobody has locked the partition");
+}
+
+#[test]
+fn last_party_to_pass_the_high_watermark_locks_the_partition() {
+    check_schedules(|| pass_commit_gate(false));
+}
+
+#[test]
+#[should_panic(expected = "nobody has locked the partition")]
+fn checker_detects_isr_change_that_the_gate_learns_too_late() {
+    check_schedules(|| pass_commit_gate(true));
 }

@@ -404,6 +404,7 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         | Key::PrepareBackup
         | Key::ReadShareGroupState
         | Key::ReadShareGroupStateSummary
+        | Key::Replicate
         | Key::RestoreMetadata
         | Key::RestorePartition
         | Key::SyncMirrorReplicas
@@ -454,11 +455,13 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
 fn record_api_handler(key: ApiKey) -> Option<Handler> {
     use api::records::{
         delete_records, describe_producers, list_offsets, offset_for_leader_epoch, produce,
+        replicate,
     };
 
     let handler: Handler = match key {
         ApiKey::Produce => |call| call.lend_to(produce::handle),
         ApiKey::Fetch => handle_fetch,
+        ApiKey::Replicate => |call| call.lend_with_connection_to(replicate::handle),
         ApiKey::ListOffsets => |call| call.pass_to(list_offsets::handle),
         ApiKey::DeleteRecords => |call| call.pass_to(delete_records::handle),
         ApiKey::OffsetForLeaderEpoch => |call| call.lend_to(offset_for_leader_epoch::handle),

@@ -113,7 +113,7 @@ impl fmt::Debug for LastFetchSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use replication::{FetchPurpose, Isolation, SessionTopic};
+    use replication::{Isolation, SessionTopic};
     use types::Uuid;
 
     fn remember(
@@ -132,7 +132,6 @@ mod tests {
             last_fetched_epoch: -1,
             bytes_max: 100,
             log_start: -1,
-            purpose: FetchPurpose::Standard,
         };
 
         let keys = (0..).map(|index| PartitionKey {

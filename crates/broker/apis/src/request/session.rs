@@ -12,7 +12,7 @@ use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::ConnectionShareSessions;
 use network::{ProtocolError, TimerPool};
-use partition::partition::Partition;
+use partition::partition::{Partition, StreamSource};
 use protocol::ApiKey;
 use record::CompressionScratch;
 use replication::{FetchContext, PartitionKey, PartitionRequest};
@@ -95,8 +95,8 @@ pub struct Session {
     share_members: Option<Box<ConnectionShareSessions>>,
     /// The last Fetch without a session. It was authorized for `identity`, so a new principal or address clears it.
     last_fetch: LastFetchSlot,
-    /// Each pending fetch that reads ahead holds another reference.
-    continuations: Option<Rc<()>>,
+    /// The replication stream of the follower on this connection. Each of its pending requests has a reference too.
+    stream: Option<Rc<RefCell<StreamSource>>>,
     event_loop_state: Rc<EventLoopState>,
 }
 
@@ -128,7 +128,7 @@ impl Session {
             rejection_reason: None,
             share_members: None,
             last_fetch: LastFetchSlot::default(),
-            continuations: None,
+            stream: None,
             event_loop_state,
         }
     }
@@ -260,15 +260,18 @@ impl Session {
         self.last_fetch.remember(total, version, context, requested)
     }
 
-    /// Counts a fetch that reads ahead until the returned value is dropped. Returns `None` if `max` are pending.
-    pub(crate) fn register_continuation(&mut self, max: usize) -> Option<Rc<()>> {
-        let counter = self.continuations.get_or_insert_default();
-        let pending = Rc::strong_count(counter) - 1;
-        if pending >= max {
-            return None;
-        }
+    /// Returns the connection's replication stream, if it has one.
+    pub(crate) fn stream(&self) -> Option<Rc<RefCell<StreamSource>>> {
+        self.stream.clone()
+    }
 
-        Some(Rc::clone(counter))
+    /// Ends the connection's replication stream, and starts `next` if there is one.
+    pub(crate) fn replace_stream(&mut self, next: Option<StreamSource>) {
+        let next = next.map(|source| Rc::new(RefCell::new(source)));
+
+        if let Some(previous) = std::mem::replace(&mut self.stream, next) {
+            previous.borrow_mut().close();
+        }
     }
 
     /// Returns whether the connection was accepted by a controller listener.

@@ -24,8 +24,9 @@ use telemetry::{PhaseDurations, RequestKind, RequestPhase};
 use types::{ErrorCode, MonotonicTime};
 
 /// The APIs whose requests ask the node to wait, for new records or for other members. That wait is not slowness.
-const LONG_POLL_APIS: [ApiKey; 4] = [
+const LONG_POLL_APIS: [ApiKey; 5] = [
     ApiKey::Fetch,
+    ApiKey::Replicate,
     ApiKey::ShareFetch,
     ApiKey::JoinGroup,
     ApiKey::SyncGroup,

@@ -1,6 +1,9 @@
 //! Appending to a partition: checks produced batches, writes them to the log and requests that they be synced to disk.
 
-use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
+use super::{
+    CommitGroup, CommitQueueStatus, CommitRequest, CommitSignal, LockedPartitionState, Partition,
+    PartitionGuard, offline_error, wake_all,
+};
 use config::CompressionType;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
@@ -13,21 +16,23 @@ use record::{
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, ProducerId, Timestamp};
 
-/// The value of `acks` with which a write waits for all in-sync replicas.
-pub(super) const ACKS_ALL: i16 = -1;
-/// The value of `acks` with which a write waits only for the leader.
-const ACKS_LEADER: i16 = 1;
+/// What must have happened to a batch before it is acknowledged.
+pub enum Acknowledgement<'a, 'c> {
+    /// It is in its segment's file, as with acks=0 and acks=1.
+    Written,
+    /// Likewise, but it may stay buffered until the caller calls [`Partition::write_buffered`], because more batches
+    /// are about to follow. See [`AppendOutcome::is_buffered`].
+    WrittenLater,
+    /// The high watermark has passed it, as with acks=all. That notifies the signal, if there is one.
+    Committed(Option<&'a mut CommitSignal<'c>>),
+    /// Likewise, but the caller requests its commit, with [`Partition::wait_committed`].
+    CommittedLater,
+}
 
-/// Specifies who requests the disk sync for records appended with acks=all.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CommitRequester {
-    /// The append operation requests the disk sync itself.
-    Append,
-    /// The caller requests the disk sync after it has appended all of its batches. See [`super::CommitGroup`].
-    Caller,
-    /// Like [`CommitRequester::Caller`], but records with acks=1 may also stay buffered until the caller calls
-    /// [`Partition::write_buffered`].
-    CallerWithBuffering,
+impl Acknowledgement<'_, '_> {
+    fn needs_commit(&self) -> bool {
+        matches!(self, Self::Committed(_) | Self::CommittedLater)
+    }
 }
 
 /// A batch that was appended.
@@ -40,7 +45,7 @@ pub struct AppendOutcome {
     pub required_offset: Option<AwaitedOffset>,
     /// Whether records that were appended before this batch are still above the high watermark.
     pub has_earlier_uncommitted: bool,
-    /// Whether the log's last batches are still buffered and not yet in its file.
+    /// Whether the batch must not be acknowledged before [`Partition::write_buffered`] has been called.
     pub is_buffered: bool,
 }
 
@@ -62,7 +67,7 @@ impl AppendOutcome {
             append_info,
             required_offset,
             has_earlier_uncommitted: append_info.first_offset > high_watermark,
-            is_buffered: state.log.has_buffered_batches(),
+            is_buffered: false,
         }
     }
 
@@ -175,42 +180,41 @@ impl Partition {
     }
 
     /// Appends a producer's validated batch, unless the disk is nearly full.
-    /// With acks=all, no disk sync is requested until the caller calls [`Partition::wait_committed`]. For the first
-    /// batch of a transaction, `new` must be a guard that the transaction coordinator has verified.
+    /// Its commit and its replication start when `group` is dropped. For the first batch of a transaction, `new` must
+    /// be a guard that the transaction coordinator has verified.
     pub fn append_produced(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
-        acks: i16,
+        acknowledgement: Acknowledgement<'_, '_>,
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
+        group: &mut CommitGroup,
     ) -> Result<AppendOutcome, ApiError> {
-        self.append_for_producer(batch, acks, CommitRequester::Caller, new, now)
+        self.claim_space(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
+
+        let check = |log: &Log| {
+            if batch.header().is_transactional() {
+                log.producers().check_transaction(batch.header(), new)
+            } else {
+                Ok(())
+            }
+        };
+        self.append(batch, acknowledgement, check, now, group)
     }
 
-    /// Like [`Partition::append_produced`] with acks=all, but also requests that the batch be synced to disk.
+    /// Like [`Partition::append_produced`] with acks=all, for a batch whose commit starts at once.
     pub fn append_and_commit(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.append_for_producer(batch, ACKS_ALL, CommitRequester::Append, None, now)
-    }
-
-    /// Like [`Partition::append_produced`] with acks=1, but may buffer the batch because more batches are about to
-    /// follow. If [`AppendOutcome::is_buffered`] is set, call [`Partition::write_buffered`] before acknowledging the
-    /// batch.
-    pub fn append_buffered(
-        self: &Arc<Self>,
-        batch: &ValidBatch<'_>,
-        new: Option<TxnVerificationGuard>,
-        now: Timestamp,
-    ) -> Result<AppendOutcome, ApiError> {
-        self.append_for_producer(
+        let mut group = CommitGroup::default();
+        self.append_produced(
             batch,
-            ACKS_LEADER,
-            CommitRequester::CallerWithBuffering,
-            new,
+            Acknowledgement::Committed(None),
+            None,
             now,
+            &mut group,
         )
     }
 
@@ -233,26 +237,6 @@ impl Partition {
             self.report_disk_failure(&error);
             offline_error(&error)
         })
-    }
-
-    fn append_for_producer(
-        self: &Arc<Self>,
-        batch: &ValidBatch<'_>,
-        acks: i16,
-        requester: CommitRequester,
-        new: Option<TxnVerificationGuard>,
-        now: Timestamp,
-    ) -> Result<AppendOutcome, ApiError> {
-        self.claim_space(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
-
-        let check = |log: &Log| {
-            if batch.header().is_transactional() {
-                log.producers().check_transaction(batch.header(), new)
-            } else {
-                Ok(())
-            }
-        };
-        self.append(batch, acks, requester, check, now)
     }
 
     /// Appends a transaction marker, unless the log already has it. Returns the offset that the high watermark must
@@ -285,7 +269,14 @@ impl Partition {
             Ok(())
         };
 
-        match self.append(&batch, ACKS_ALL, CommitRequester::Caller, check, now) {
+        let mut group = CommitGroup::default();
+        match self.append(
+            &batch,
+            Acknowledgement::CommittedLater,
+            check,
+            now,
+            &mut group,
+        ) {
             Ok(written) => Ok(written.required_offset),
             // The earlier copy of the marker may not be committed yet.
             Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
@@ -310,10 +301,10 @@ impl Partition {
     pub(super) fn append(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
-        acks: i16,
-        requester: CommitRequester,
+        acknowledgement: Acknowledgement<'_, '_>,
         check: impl FnOnce(&Log) -> Result<(), ProducerStateError>,
         now: Timestamp,
+        group: &mut CommitGroup,
     ) -> Result<AppendOutcome, ApiError> {
         let check = |state: &LockedPartitionState| {
             state.check_can_serve(LeaderEpoch::NONE)?;
@@ -321,26 +312,25 @@ impl Partition {
             self.check_not_restoring()?;
             Ok(check(&state.log)?)
         };
-        self.append_if(batch, acks, requester, check, now)
+        self.append_if(batch, acknowledgement, check, now, group)
     }
 
     /// Appends a validated batch if `check` passes, which must verify that this node is the leader.
     pub(super) fn append_if(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
-        acks: i16,
-        requester: CommitRequester,
+        acknowledgement: Acknowledgement<'_, '_>,
         check: impl FnOnce(&LockedPartitionState) -> Result<(), ApiError>,
         now: Timestamp,
+        group: &mut CommitGroup,
     ) -> Result<AppendOutcome, ApiError> {
-        let config = self.config.load();
         let mut state = self.lock();
         check(&state)?;
-        if acks == ACKS_ALL {
+        if acknowledgement.needs_commit() {
             state.replica.check_min_isr()?;
         }
-        check_fits_in_segment(batch, config.segment_bytes)?;
-        if acks == ACKS_ALL && requester == CommitRequester::Caller {
+        check_fits_in_segment(batch, state.log.config().segment_bytes)?;
+        if acknowledgement.needs_commit() {
             self.check_first_batch(&mut state, batch.header())?;
         }
 
@@ -348,7 +338,7 @@ impl Partition {
         self.request_isr_check(&mut state);
 
         let epoch = state.replica.leader_epoch();
-        let appended = match state.write_batch(batch, acks, requester, epoch, now) {
+        let appended = match state.write_batch(batch, &acknowledgement, epoch, now) {
             Ok(appended) => appended,
             Err(error) => {
                 drop(state);
@@ -359,38 +349,83 @@ impl Partition {
             }
         };
 
-        if appended.is_duplicate {
-            return Ok(AppendOutcome::for_duplicate(appended, epoch, &state));
-        }
-        Ok(self.publish_append(state, appended, acks, requester))
+        let is_buffered = matches!(acknowledgement, Acknowledgement::WrittenLater)
+            && state.log.has_buffered_batches();
+        let outcome = if appended.is_duplicate {
+            self.await_duplicate(state, appended, acknowledgement, group)?
+        } else {
+            self.publish_append(state, (batch, appended), acknowledgement, group)
+        };
+
+        Ok(AppendOutcome {
+            is_buffered,
+            ..outcome
+        })
     }
 
-    /// Reports a new batch to the replication state and releases the lock. Then requests its commit, and wakes the
-    /// readers that wait for it.
+    /// Makes a retry wait for the batch `original`, and releases the lock.
+    fn await_duplicate(
+        self: &Arc<Self>,
+        mut state: PartitionGuard<'_>,
+        original: AppendInfo,
+        acknowledgement: Acknowledgement<'_, '_>,
+        group: &mut CommitGroup,
+    ) -> Result<AppendOutcome, ApiError> {
+        let outcome = AppendOutcome::for_duplicate(original, state.replica.leader_epoch(), &state);
+        let (Some(awaited), Acknowledgement::Committed(Some(signal))) =
+            (outcome.required_offset, acknowledgement)
+        else {
+            return Ok(outcome);
+        };
+
+        let is_committed = state.is_committed(awaited)?;
+        assert!(!is_committed, "{awaited:?} is above the high watermark");
+
+        let followers = self.add_commit_waiter(&mut state, awaited, signal.add_batch());
+        let request = state.raise_commit_urgency(CommitQueueStatus::Immediate);
+        drop(state);
+
+        group.add(self, request);
+        wake_all(followers);
+        Ok(outcome)
+    }
+
+    /// Passes a new batch to the replication state, the journal and the followers, and releases the lock. Then wakes
+    /// the readers that wait for it.
     fn publish_append(
         self: &Arc<Self>,
-        mut state: super::PartitionGuard<'_>,
-        appended: AppendInfo,
-        acks: i16,
-        requester: CommitRequester,
+        mut state: PartitionGuard<'_>,
+        (batch, appended): (&ValidBatch<'_>, AppendInfo),
+        mut acknowledgement: Acknowledgement<'_, '_>,
+        group: &mut CommitGroup,
     ) -> AppendOutcome {
         let epoch = state.replica.leader_epoch();
-        let end = state.log.log_end();
-        self.apply_flush_policy(&mut state, end.0 - appended.first_offset.0);
+        let offsets = appended.first_offset..state.log.log_end();
+        self.apply_flush_policy(&mut state, offsets.end.0 - offsets.start.0);
 
         // Do not notify the high watermark listener here, because it reads the high watermark itself after each of its
         // appends.
-        let mut woken = state.record_append(end);
+        let mut woken = state.record_append(offsets.end);
         // While commit batching delays the next round, the followers are woken when that delay ends.
         if !state.is_delaying_commit() {
-            woken.extend(state.take_follower_waiters());
+            woken.extend(state.take_fetching_followers());
+            state.journal_as_leader(self);
+        }
+        if state.rounds.is_some() {
+            let header = batch.stamped_header(offsets.start, epoch);
+            state.stream_batch(offsets, &[&header, batch.payload()], group);
         }
 
         let outcome = AppendOutcome::new(appended, epoch, &state);
-        let enqueue = state.request_commit_after_append(acks, requester);
+        if let Some(awaited) = outcome.required_offset
+            && let Acknowledgement::Committed(Some(signal)) = &mut acknowledgement
+        {
+            woken.extend(self.add_commit_waiter(&mut state, awaited, signal.add_batch()));
+        }
+        let request = state.request_commit_after_append(&acknowledgement);
         drop(state);
 
-        self.enqueue_commit(enqueue);
+        group.add(self, request);
         wake_all(woken);
         outcome
     }
@@ -405,7 +440,14 @@ impl Partition {
         self.claim_internal_space(self.disk_writer(DiskWriter::Producer), bytes.len())?;
 
         let batch = validate_internal_batch(bytes)?;
-        let written = self.append(&batch, ACKS_ALL, CommitRequester::Append, |_| Ok(()), now)?;
+        let mut group = CommitGroup::default();
+        let written = self.append(
+            &batch,
+            Acknowledgement::Committed(None),
+            |_| Ok(()),
+            now,
+            &mut group,
+        )?;
         Ok(written.append_info.last_offset.plus(1))
     }
 }
@@ -415,13 +457,11 @@ impl LockedPartitionState {
     fn write_batch(
         &mut self,
         batch: &ValidBatch<'_>,
-        acks: i16,
-        requester: CommitRequester,
+        acknowledgement: &Acknowledgement<'_, '_>,
         epoch: LeaderEpoch,
         now: Timestamp,
     ) -> Result<AppendInfo, AppendError> {
-        let is_written_later =
-            acks == ACKS_ALL || requester == CommitRequester::CallerWithBuffering;
+        let is_written_later = !matches!(acknowledgement, Acknowledgement::Written);
 
         // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
         // watermark as soon as it is appended, so it must be written to the file immediately.
@@ -432,25 +472,26 @@ impl LockedPartitionState {
         }
     }
 
-    /// Reports an append to the consumers, and returns the status with which to queue the partition for a disk sync.
-    /// The sync is urgent if a producer or a consumer waits for it.
+    /// Returns the commit to ask for after an append. It is urgent if a producer or a consumer waits for it.
     fn request_commit_after_append(
         &mut self,
-        acks: i16,
-        requester: CommitRequester,
-    ) -> CommitQueueStatus {
-        let has_consumer = self.report_append_to_consumers();
+        acknowledgement: &Acknowledgement<'_, '_>,
+    ) -> CommitRequest {
+        match acknowledgement {
+            Acknowledgement::CommittedLater => CommitRequest::None,
+            Acknowledgement::Committed(_) => {
+                self.raise_commit_urgency(CommitQueueStatus::Immediate)
+            }
+            Acknowledgement::Written | Acknowledgement::WrittenLater => {
+                // The producer learns of this batch before it is visible, and may expect the next fetch to have it.
+                let has_consumer = self.report_append_to_consumers();
 
-        let is_left_to_caller = requester == CommitRequester::Caller && acks == ACKS_ALL;
-        if is_left_to_caller {
-            return CommitQueueStatus::NotQueued;
-        }
-
-        let is_waited_for = acks == ACKS_ALL || !self.commit_waiters.is_empty() || has_consumer;
-        if is_waited_for {
-            self.raise_commit_urgency(CommitQueueStatus::Immediate)
-        } else {
-            self.raise_commit_urgency(CommitQueueStatus::Deferred)
+                if has_consumer || !self.commit_waiters.is_empty() {
+                    self.raise_commit_urgency(CommitQueueStatus::Immediate)
+                } else {
+                    self.raise_commit_urgency(CommitQueueStatus::Deferred)
+                }
+            }
         }
     }
 }

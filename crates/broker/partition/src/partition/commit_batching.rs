@@ -4,7 +4,7 @@
 //! high watermark. A timer on the disk sync thread normally ends the delay. If that thread is busy with a slow sync,
 //! the next follower fetch ends the delay instead.
 
-use super::{CommitQueueStatus, LockedPartitionState, Partition, WakeupSignal, wake_all};
+use super::{CommitQueueStatus, LockedPartitionState, Partition, Wakeups, wake_all};
 use log_dirs::GroupCommitMember;
 use replication::CommitBatchingPolicy;
 use std::sync::Arc;
@@ -23,13 +23,10 @@ impl LockedPartitionState {
 impl Partition {
     /// Records that a request has started waiting for the high watermark to pass its records. If this ends a batching
     /// delay, returns the followers to wake.
-    pub(super) fn on_commit_waiter_added(
-        &self,
-        state: &mut LockedPartitionState,
-    ) -> Vec<Arc<WakeupSignal>> {
+    pub(super) fn on_commit_waiter_added(&self, state: &mut LockedPartitionState) -> Wakeups {
         let waiting = state.commit_waiters.len();
         let Some(batching) = &mut state.commit_batching else {
-            return Vec::new();
+            return Wakeups::new();
         };
 
         if batching.is_delaying() {
@@ -42,7 +39,7 @@ impl Partition {
         if waiting == 1 {
             batching.on_first_request(self.now());
         }
-        Vec::new()
+        Wakeups::new()
     }
 
     /// Delays the next sync if the batching policy calls for it, so that the sync covers more requests. `waited` is the

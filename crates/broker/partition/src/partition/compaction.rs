@@ -13,9 +13,7 @@ impl LockedPartitionState {
     /// Returns the offset below which the log is on disk. With `durability=pagecache`, this offset advances only when
     /// the log is flushed.
     fn synced_end_offset(&self) -> Offset {
-        self.replica
-            .durable_end_offset()
-            .max(self.log.recovery_point())
+        self.durable_end_offset().max(self.log.recovery_point())
     }
 
     fn has_unsynced_closed_segment(&self) -> bool {
@@ -25,8 +23,8 @@ impl LockedPartitionState {
     /// Returns the offset below which tombstones and markers may be removed, given the other replicas and a future log.
     fn tombstone_removal_bound(&self) -> Offset {
         let bound = self.replica.tombstone_removal_bound();
-        match self.future_log_end.as_deref() {
-            Some(copied_end) => bound.min(*copied_end),
+        match self.future_log_end() {
+            Some(copied_end) => bound.min(copied_end),
             None => bound,
         }
     }

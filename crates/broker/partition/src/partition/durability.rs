@@ -1,7 +1,7 @@
 //! A partition's part in the commits and flushes of its log directory. Each starts and ends under the partition's
 //! lock, and syncs in between without it.
 
-use super::{CommitQueueStatus, Partition, PartitionEvent};
+use super::{CommitQueueStatus, Partition, PartitionEvent, wake_all};
 use log_dirs::{Committer, GroupCommitMember};
 use partition_log::{CommitProgress, DiskError, PendingLogFlush, PendingLogSync};
 use std::sync::Arc;
@@ -31,8 +31,10 @@ impl Partition {
             return Ok(None);
         }
 
+        state.leave_journal_if_durable();
+
         let commits = if state.replica.requires_fsync() {
-            CommitProgress::DurableUpTo(state.replica.durable_end_offset())
+            CommitProgress::DurableUpTo(state.durable_end_offset())
         } else {
             CommitProgress::NoCommits
         };
@@ -81,10 +83,18 @@ impl GroupCommitMember for Partition {
         }
 
         let is_low_priority = state.replica.is_catching_up();
-        Ok(state.log.prepare_sync()?.map(|ticket| PendingLogSync {
-            is_low_priority,
-            ..ticket
-        }))
+        if let Some(ticket) = state.log.prepare_sync()? {
+            return Ok(Some(PendingLogSync {
+                is_low_priority,
+                ..ticket
+            }));
+        }
+
+        // The journal has made the records durable, without waking whoever has asked for this commit.
+        let woken = state.take_waiters(PartitionEvent::DurableOffsetAdvanced);
+        drop(state);
+        wake_all(woken);
+        Ok(None)
     }
 
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
@@ -94,7 +104,7 @@ impl GroupCommitMember for Partition {
         };
 
         let before = state.replica.high_watermark();
-        self.report_sync_to_waiters(&state, up_to);
+        state.report_sync_to_waiters(up_to, || self.now());
         state.replica.on_durable(up_to);
 
         let waited = state.commit_waiters.len();

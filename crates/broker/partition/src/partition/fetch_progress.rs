@@ -179,6 +179,33 @@ impl LockedPartitionState {
         }
     }
 
+    /// See [`Partition::on_fetch_success`].
+    pub(super) fn on_fetch_success(
+        &mut self,
+        now: MonotonicTime,
+        appended_bytes: usize,
+        leader_high_watermark: Offset,
+    ) {
+        let Some(progress) = self
+            .rare
+            .as_mut()
+            .and_then(|rare| rare.fetch_progress.as_mut())
+        else {
+            return;
+        };
+
+        let lag_records = leader_high_watermark
+            .0
+            .saturating_sub(self.log.log_end().0)
+            .max(0);
+        if lag_records == 0 && self.replica.is_in_isr() {
+            // A follower that is in sync and has no problem is not tracked.
+            self.take_fetch_progress();
+        } else {
+            progress.on_success(now, appended_bytes, lag_records);
+        }
+    }
+
     fn take_fetch_progress(&mut self) -> Option<Box<FetchProgress>> {
         let progress = self.rare.as_mut()?.fetch_progress.take();
         self.rare.take_if(|rare| rare.is_empty());
@@ -194,22 +221,8 @@ impl Partition {
         appended_bytes: usize,
         leader_high_watermark: Offset,
     ) {
-        let mut state = self.lock();
-        let log_end = state.log.log_end();
-        let lag_records = leader_high_watermark.0.saturating_sub(log_end.0).max(0);
-
-        let is_in_sync = lag_records == 0 && state.replica.is_in_isr();
-        if is_in_sync {
-            // A follower that is in sync and has no problem is not tracked.
-            state.take_fetch_progress();
-            return;
-        }
-
-        if let Some(rare) = &mut state.rare
-            && let Some(progress) = &mut rare.fetch_progress
-        {
-            progress.on_success(now, appended_bytes, lag_records);
-        }
+        self.lock()
+            .on_fetch_success(now, appended_bytes, leader_high_watermark);
     }
 
     /// Records what prevents this follower from replicating from `leader`, until the next successful fetch. Does

@@ -1,8 +1,8 @@
 //! The follower side of replication: appending the leader's batches and truncating the log.
 
 use super::{
-    CommitQueueStatus, LockedPartitionState, Partition, VerificationExtent, WakeupSignal,
-    offline_error, wake_all,
+    CommitQueueStatus, CommitRequest, LockedPartitionState, Partition, PartitionGuard,
+    VerificationExtent, Wakeups, offline_error, wake_all,
 };
 use log_dirs::GroupCommitMember;
 use partition_log::{AppendError, DiskError, Log, LogError, WriteMode};
@@ -33,6 +33,7 @@ impl Partition {
         if state.replica.is_leader() || !state.is_online() {
             return None;
         }
+        state.settle();
 
         let log_end = state.log.log_end();
         let has_records = log_end > state.log.log_start();
@@ -53,7 +54,7 @@ impl Partition {
 
     /// Returns whether the log has records that have not been synced to disk yet.
     pub fn has_unsynced_records(&self) -> bool {
-        self.lock().replica.has_unsynced_records()
+        self.lock().has_unsynced_records()
     }
 
     /// Appends the records fetched from the leader of `epoch`: complete batches, possibly followed by a partial one.
@@ -70,49 +71,68 @@ impl Partition {
         log_start: Offset,
         now: Timestamp,
     ) -> Result<bool, ApiError> {
-        let mut state = self.lock();
+        let state = self.lock();
         state.check_is_follower(epoch)?;
 
         let before = state.log.log_end();
+        self.append_from_leader(state, bytes, (high_watermark, log_start), now, |state| {
+            state.log.log_end() > before
+        })
+    }
+
+    /// Appends the batches in `bytes` to a follower's log, and applies the leader's high watermark and log start offset.
+    /// Calls `finish` before it releases the lock, unless a batch is invalid.
+    pub(super) fn append_from_leader<T>(
+        self: &Arc<Self>,
+        mut state: PartitionGuard<'_>,
+        bytes: &[u8],
+        (high_watermark, log_start): (Offset, Offset),
+        now: Timestamp,
+        finish: impl FnOnce(&mut LockedPartitionState) -> T,
+    ) -> Result<T, ApiError> {
+        let before = state.log.log_end();
+        let mut invalid = None;
         if !bytes.is_empty() {
             self.request_isr_check(&mut state);
+
+            invalid = match state.append_fetched(bytes, now) {
+                Ok(invalid) => invalid,
+                Err(error) => {
+                    drop(state);
+                    self.report_disk_failure(&error);
+                    return Err(offline_error(&error));
+                }
+            };
         }
-        let invalid = match state.append_fetched(epoch, bytes, now) {
-            Ok(invalid) => invalid,
-            Err(error) => {
-                drop(state);
-                self.report_disk_failure(&error);
-                return Err(offline_error(&error));
-            }
-        };
 
         let end = state.log.log_end();
         state.replica.on_appended(end);
+        state.settle();
         self.apply_flush_policy(&mut state, end.0 - before.0);
         let woken = state.apply_leader_offsets(high_watermark, log_start);
 
         // Normally the replica fetcher requests the disk sync. While the follower is catching up, request it here after
         // every append instead, because small, frequent syncs keep the disk available to other partitions.
-        let enqueue = if state.replica.fetch_offset() == end {
+        let request = if state.replica.fetch_offset() == end {
             state.raise_commit_urgency(CommitQueueStatus::Immediate)
         } else {
-            CommitQueueStatus::NotQueued
+            CommitRequest::None
         };
-        drop(state);
-
-        if enqueue == CommitQueueStatus::Immediate {
-            let member = Arc::clone(self) as Arc<dyn GroupCommitMember>;
-            self.dir_context.load().committer.enqueue_background(member);
-        }
-        wake_all(woken);
-
-        match invalid {
+        let result = match invalid {
             Some(reason) => {
                 let reason = format!("the leader sent an invalid batch at offset {end}: {reason}");
                 Err(ApiError::new(ErrorCode::CorruptMessage, reason))
             }
-            None => Ok(end > before),
+            None => Ok(finish(&mut state)),
+        };
+        drop(state);
+
+        if request != CommitRequest::None {
+            let member = Arc::clone(self) as Arc<dyn GroupCommitMember>;
+            self.dir_context.load().committer.enqueue_background(member);
         }
+        wake_all(woken);
+        result
     }
 
     /// Prepares to truncate the log at the point where it diverges from the leader's log, and returns the truncation
@@ -213,7 +233,7 @@ impl Partition {
     /// offset. A failure takes the log directory offline.
     pub(super) fn finish_truncation(
         &self,
-        mut state: super::PartitionGuard<'_>,
+        mut state: PartitionGuard<'_>,
         done: Result<(), LogError>,
         update_replica: impl FnOnce(&mut replication::Replica, Offset),
     ) -> Result<(), ApiError> {
@@ -235,12 +255,17 @@ impl Partition {
 
         let end = state.log.log_end();
         // A future log that has copied truncated records is stale. Clearing its end offset restarts the move.
-        state.future_log_end.take_if(|copied| **copied > end);
+        let future_log_end = state.future_log_end().filter(|copied| *copied <= end);
+        state.set_future_log_end(future_log_end);
         state.requested_log_start = state.requested_log_start.min(end);
+
+        // What the streams have sent and acknowledged may be gone.
+        let mut woken = Wakeups::new();
+        state.release_streams(&mut woken);
         state.forget_page_cache_end();
         update_replica(&mut state.replica, end);
 
-        let woken = state.take_fetch_waiters();
+        woken.extend(state.take_fetch_waiters());
         drop(state);
         wake_all(woken);
         Ok(())
@@ -269,14 +294,14 @@ impl LockedPartitionState {
         self.rare.take_if(|rare| rare.is_empty());
     }
 
-    /// Appends the batches in `bytes`, which the leader of `epoch` has sent, up to the first invalid one. Returns what
+    /// Appends the batches in `bytes`, which the current leader has sent, up to the first invalid one. Returns what
     /// is wrong with that batch, if there is one.
     fn append_fetched(
         &mut self,
-        epoch: LeaderEpoch,
         bytes: &[u8],
         now: Timestamp,
     ) -> Result<Option<String>, DiskError> {
+        let epoch = self.replica.leader_epoch();
         let (plausible, implausible) = split_at_implausible_batch(bytes, self.log.log_end(), epoch);
 
         // With `fsync` durability, the follower acknowledges records only after a commit.
@@ -295,16 +320,12 @@ impl LockedPartitionState {
 
     /// Adopts the leader's high watermark and log start offset, as far as this log reaches. Returns the waiters to
     /// wake.
-    fn apply_leader_offsets(
-        &mut self,
-        high_watermark: Offset,
-        log_start: Offset,
-    ) -> Vec<Arc<WakeupSignal>> {
+    fn apply_leader_offsets(&mut self, high_watermark: Offset, log_start: Offset) -> Wakeups {
         let has_advanced = self.replica.on_fetch_response(high_watermark);
         let woken = if has_advanced {
             self.take_ready_waiters()
         } else {
-            Vec::new()
+            Wakeups::new()
         };
 
         // Request the deletion of the records below the leader's log start offset.

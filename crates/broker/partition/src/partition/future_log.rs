@@ -73,13 +73,13 @@ impl Partition {
     pub(crate) fn restart_future_log(&self) -> Offset {
         let mut state = self.lock();
         let start = state.log.local_start();
-        state.future_log_end = Some(Box::new(start));
+        state.set_future_log_end(Some(start));
         start
     }
 
     /// Forgets the future log of an abandoned move, so that compaction no longer retains tombstones for it.
     pub(crate) fn forget_future_log(&self) {
-        self.lock().future_log_end = None;
+        self.lock().set_future_log_end(None);
     }
 
     /// Reads the next batches to copy to a future log. `from` is the future log's end offset, or `None` for a new
@@ -98,7 +98,7 @@ impl Partition {
         let mut state = self.lock();
         state.check_online()?;
 
-        if from.is_some() && state.future_log_end.as_deref() != from.as_ref() {
+        if from.is_some() && state.future_log_end() != from {
             return Err(ApiError::new(
                 ErrorCode::OffsetOutOfRange,
                 "the log was truncated below the end of its future log",
@@ -123,15 +123,17 @@ impl Partition {
         }
 
         let chunk = complete_batches(bytes, start, high_watermark);
-        state.future_log_end = Some(Box::new(chunk.end_offset));
+        state.set_future_log_end(Some(chunk.end_offset));
         Ok(chunk)
     }
 
     /// Records that the future log has rejected the batch at `offset`, and asks the scrubber to verify that batch.
     pub(crate) fn on_corrupt_chunk(self: &Arc<Self>, offset: Offset) {
-        if let Some(end) = self.lock().future_log_end.as_deref_mut() {
-            *end = offset;
-        }
+        let mut state = self.lock();
+        let end = state.future_log_end().map(|_| offset);
+        state.set_future_log_end(end);
+        drop(state);
+
         self.report_invalid_batch(offset);
     }
 
@@ -190,7 +192,7 @@ impl Partition {
         let wal = Arc::clone(&destination.handle.wal);
         copy.promote_future_replica(&mut state.log, dir, wal, destination.topic_id);
         let old = std::mem::replace(&mut state.log, copy);
-        state.future_log_end = None;
+        state.set_future_log_end(None);
 
         // The partition may be queued for a sync in the old log directory, but not in the new one.
         state.commit_queue_status = super::CommitQueueStatus::NotQueued;
@@ -209,7 +211,7 @@ impl LockedPartitionState {
         now: Timestamp,
     ) -> Result<(), LogDirMoveError> {
         let copied_end = copy.log_end();
-        if !self.is_online() || self.future_log_end.as_deref() != Some(&copied_end) {
+        if !self.is_online() || self.future_log_end() != Some(copied_end) {
             return Err(LogDirMoveError::StaleFutureLog);
         }
         if self.log.log_start() != log_start {
@@ -234,7 +236,7 @@ impl LockedPartitionState {
         }
 
         if copy.log_end() != log_end {
-            self.future_log_end = Some(Box::new(copy.log_end()));
+            self.set_future_log_end(Some(copy.log_end()));
             return Err(LogDirMoveError::NotCaughtUp);
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! The batches keep the source's leader epochs, and the log has no entry for the local epoch until the cutover. An
 //! epoch and an offset still identify one record, so the followers detect divergence as usual (KIP-101).
 
-use super::append::{ACKS_ALL, CommitRequester, end_batch, validate_internal_batch};
+use super::append::{Acknowledgement, end_batch, validate_internal_batch};
 use super::follower::append_batches;
 use super::read::log_and_map_read_error;
 use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
@@ -360,7 +360,14 @@ impl Partition {
 
         let batch = validate_internal_batch(batch)?;
         let check = |state: &LockedPartitionState| state.check_is_mirror_leader(epoch);
-        self.append_if(&batch, ACKS_ALL, CommitRequester::Append, check, now)?;
+        let mut group = super::CommitGroup::default();
+        self.append_if(
+            &batch,
+            Acknowledgement::Committed(None),
+            check,
+            now,
+            &mut group,
+        )?;
         Ok(())
     }
 }

@@ -3,12 +3,12 @@
 use super::damage::VerificationExtent;
 use super::follower::truncate_to_plausible_batches;
 use super::{
-    CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState,
-    Partition, PartitionEvent, WakeupSignal, offline_error,
+    CommitQueueStatus, CommitRequest, EventWaiter, HighWatermarkWakeups, Isolation,
+    LockedPartitionState, Partition, PartitionEvent, WakeupSignal, Wakeups, offline_error,
 };
 use partition_log::{InterruptedTxn, ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
-use replication::{FetchMode, FetchPurpose, FollowerIdentity, ReadPosition};
+use replication::FollowerIdentity;
 use std::ops::Range;
 use std::sync::Arc;
 use types::{
@@ -46,8 +46,6 @@ pub struct FollowerFetch {
     pub time: MonotonicTime,
     /// The follower's log start offset.
     pub log_start: Offset,
-    /// Whether the fetch acknowledges records, requests them, or both, and whether it reads ahead.
-    pub mode: FetchMode,
 }
 
 /// Asks a partition to report its next change, if a read finds too few bytes or leaves the partition idle.
@@ -72,15 +70,13 @@ pub struct ReadOutcome {
     pub log_start: Offset,
     /// The batches, as a range of a segment.
     pub slice: Option<SegmentSlice>,
-    /// The position after the batches. Set only for a follower that reads ahead.
-    pub end: Option<ReadPosition>,
     /// Whether there are records to read, but the first batch exceeds [`ReadRequest::bytes_max`].
     pub has_omitted_records: bool,
     /// Whether the requested records exist only in tiered storage and must be fetched from there.
     pub is_tiered: bool,
     /// The records fetched from tiered storage.
     pub fetched: Option<RemoteRecords>,
-    /// Whether the record at the fetch offset is written but not yet on disk, and so not yet visible.
+    /// Whether the record at the fetch offset may have been acknowledged, but is not yet on disk and so not visible.
     pub has_unsynced_records: bool,
     /// The aborted transactions that overlap the returned batches. Set only for `read_committed` readers.
     pub aborted: Option<Vec<TxnEntry>>,
@@ -96,6 +92,8 @@ pub struct ReadOutcome {
     /// Whether the reader has everything, so that the same read has the same result until the partition reports a
     /// change to the [`ReadWatch`]. Always false for a read without one.
     pub is_idle: bool,
+    /// Whether a consumer that moves on to the high watermark will be idle there. Also false without a [`ReadWatch`].
+    pub is_drained: bool,
 }
 
 impl ReadOutcome {
@@ -157,7 +155,7 @@ impl LockedPartitionState {
         self.replica.check_epoch(epoch)
     }
 
-    /// Records that a follower fetched from `offset`, and therefore has all earlier records if the fetch acknowledges.
+    /// Records that a follower fetched from `offset`, and therefore has all earlier records.
     fn record_follower_fetch(
         &mut self,
         fetch: FollowerFetch,
@@ -168,21 +166,9 @@ impl LockedPartitionState {
             return HighWatermarkWakeups::default();
         };
 
-        // An acknowledgement has its own connection, so it can arrive after a later fetch.
-        let is_acknowledgement_only = fetch.mode.purpose == FetchPurpose::AcknowledgementOnly;
-        let is_stale = is_acknowledgement_only && offset <= old_end;
-        if is_stale || !self.replica.is_acknowledgement(fetch.mode) {
-            return HighWatermarkWakeups::default();
-        }
-
         let old_high_watermark = self.replica.high_watermark();
-        if is_acknowledgement_only {
-            self.replica
-                .on_follower_acknowledgement(fetch.time, fetch.identity, offset);
-        } else {
-            self.replica
-                .on_follower_fetch(fetch.time, fetch.identity, offset);
-        }
+        self.replica
+            .on_follower_fetch(fetch.time, fetch.identity, offset);
         let has_new_log_start = self.replica.on_follower_log_start(node, fetch.log_start);
 
         // The fetch may be a delayed one from a closed connection. The follower's session must then correct it. A fetch
@@ -192,7 +178,7 @@ impl LockedPartitionState {
         let sessions = if has_regressed {
             self.take_follower_waiters()
         } else {
-            Vec::new()
+            Wakeups::new()
         };
 
         let mut wakeups = self.high_watermark_wakeups(old_high_watermark);
@@ -209,7 +195,7 @@ impl LockedPartitionState {
 
 impl super::PartitionGuard<'_> {
     /// Reads like [`partition_log::Log::read`]. Suspends the log if a file has vanished.
-    fn read_log(
+    pub(super) fn read_log(
         &mut self,
         offsets: Range<Offset>,
         bytes_max: usize,
@@ -281,7 +267,7 @@ impl super::PartitionGuard<'_> {
         offsets: Range<Offset>,
         outcome: &mut ReadOutcome,
     ) -> Result<(), ApiError> {
-        let mut slice = if request.isolation == Isolation::ReadCommitted {
+        let slice = if request.isolation == Isolation::ReadCommitted {
             let (slice, aborted) = self.read_committed(request, offsets)?;
             outcome.aborted = Some(aborted);
             slice
@@ -289,43 +275,10 @@ impl super::PartitionGuard<'_> {
             self.read_log(offsets, request.bytes_max, request.min_one_batch)?
         };
 
-        if let Some(fetch) = request.follower
-            && fetch.mode.read_ahead.is_some()
-        {
-            match self.trim_for_read_ahead(&mut slice) {
-                Ok(end) => outcome.end = end,
-                // The follower still needs the batches before the damage. The fetch that starts there will report it.
-                Err(error) => tracing::debug!(%error, "cannot read ahead"),
-            }
-        }
-
         // The caller has ruled out a read at the end of the log, so an empty slice means that no batch fit.
         outcome.has_omitted_records = slice.len == 0;
         outcome.slice = (slice.len > 0).then_some(slice);
         Ok(())
-    }
-
-    /// Ends `slice` after a complete batch, and returns where the follower's log will end once it has appended it.
-    fn trim_for_read_ahead(
-        &mut self,
-        slice: &mut SegmentSlice,
-    ) -> Result<Option<ReadPosition>, ReadError> {
-        let Some((preceding_bytes, last)) = self.log.last_whole_batch(slice, slice.len)? else {
-            return Ok(None);
-        };
-        let previous = self.log.last_whole_batch(slice, preceding_bytes)?;
-
-        // The follower leaves out a last batch that follows an offset gap. See `split_at_implausible_batch`.
-        let appended = match previous {
-            Some((_, previous)) if previous.next_offset() < last.base_offset => previous,
-            _ => last,
-        };
-
-        slice.len = preceding_bytes + last.size;
-        Ok(Some(ReadPosition {
-            offset: appended.next_offset(),
-            last_epoch: appended.leader_epoch,
-        }))
     }
 
     /// Reads batches within `offsets`, and lists the transactions whose records the reader must discard.
@@ -386,7 +339,6 @@ impl LockedPartitionState {
             last_stable_offset: self.last_stable_offset(),
             log_start: self.log.log_start(),
             slice: None,
-            end: None,
             has_omitted_records: false,
             is_tiered: false,
             fetched: None,
@@ -397,6 +349,7 @@ impl LockedPartitionState {
             preferred_read_replica: None,
             tombstone_removal_offset: None,
             is_idle: false,
+            is_drained: false,
         };
 
         if let Some(fetch) = request.follower {
@@ -404,10 +357,15 @@ impl LockedPartitionState {
             outcome.tombstone_removal_offset = self.reported_removal_offset();
         } else {
             let is_uncommitted = (high_watermark..self.log.log_end()).contains(&request.offset);
-            outcome.has_unsynced_records = is_uncommitted && self.replica.has_unsynced_records();
+            outcome.has_unsynced_records =
+                is_uncommitted && self.has_acknowledged_unsynced_records();
         }
 
         outcome
+    }
+
+    fn has_acknowledged_unsynced_records(&self) -> bool {
+        self.has_early_acknowledgement && self.has_unsynced_records()
     }
 
     /// Returns whether commit batching keeps the requested records from a follower for now.
@@ -416,13 +374,13 @@ impl LockedPartitionState {
         request.follower.is_some() && is_new && self.is_delaying_commit()
     }
 
-    /// Applies `watch` after a successful read. Returns the status with which to queue the partition for a disk sync.
+    /// Applies `watch` after a successful read. Returns the commit to ask for.
     fn watch_after_read(
         &mut self,
         request: &ReadRequest,
         watch: ReadWatch<'_>,
         outcome: &mut ReadOutcome,
-    ) -> CommitQueueStatus {
+    ) -> CommitRequest {
         let follower = request.follower.map(|fetch| fetch.identity.node);
         let is_at_end = request.offset >= self.visible_end_offset(request.isolation);
         let has_pending_records = outcome.has_unsynced_records || outcome.is_tiered;
@@ -430,9 +388,17 @@ impl LockedPartitionState {
             && !has_pending_records
             && follower.is_none_or(|node| self.replica.is_fully_caught_up(node));
 
+        let reached_offset = outcome
+            .slice
+            .as_ref()
+            .and_then(|slice| slice.reached_offset);
+        outcome.is_drained = follower.is_none()
+            && reached_offset == Some(outcome.high_watermark)
+            && !self.has_acknowledged_unsynced_records();
+
         // An idle reader needs a waiter too, because it skips this partition until a change is reported.
         let is_waiting = outcome.len() < watch.bytes_wanted;
-        if is_waiting || outcome.is_idle {
+        if is_waiting || outcome.is_idle || outcome.is_drained {
             let event = match follower {
                 Some(node) => PartitionEvent::FollowerUpdate(node),
                 None => PartitionEvent::RecordsVisible,
@@ -442,10 +408,10 @@ impl LockedPartitionState {
 
         // The consumer may be waiting for records whose sync was deferred because no producer waits for them.
         let is_consumer_waiting = is_waiting && follower.is_none();
-        if is_consumer_waiting {
+        if is_consumer_waiting && self.has_early_acknowledgement {
             self.raise_commit_urgency(CommitQueueStatus::Immediate)
         } else {
-            CommitQueueStatus::NotQueued
+            CommitRequest::None
         }
     }
 
@@ -457,10 +423,6 @@ impl LockedPartitionState {
         let Some(fetch) = request.follower else {
             return has_failed_before;
         };
-        // A continuation sends the next records, not the same ones again.
-        if fetch.mode == FetchMode::CONTINUATION {
-            return has_failed_before;
-        }
 
         let follower = fetch.identity.node;
         if self.has_corruption_within(request.offset, &positions) {
@@ -594,7 +556,7 @@ impl Partition {
             is_local_leader: state.replica.is_leader(),
             leader_epoch: state.replica.leader_epoch(),
             partition_epoch: state.replica.partition_epoch(),
-            durable_end_offset: state.replica.durable_end_offset(),
+            durable_end_offset: state.durable_end_offset(),
             maximal_isr: state.replica.maximal_isr(),
         }
     }
@@ -641,7 +603,16 @@ impl Partition {
     ) -> Result<ReadOutcome, ApiError> {
         let mut state = self.lock();
         self.check_can_read(&state, request)?;
-        let diverging = find_diverging_epoch(&state, request)?;
+
+        // A follower that fetches has left its stream, and may have truncated what it acknowledged there.
+        if let Some(fetch) = request.follower {
+            let mut streams = Wakeups::new();
+            state.release_stream_of(fetch.identity.node, &mut streams);
+            super::wake_all(streams);
+        }
+
+        let position = (request.last_fetched_epoch, request.offset);
+        let diverging = diverging_epoch(&state, position, request.follower.is_some())?;
 
         let wakeups = self.record_reader_progress(&mut state, request, diverging.is_some());
 
@@ -667,7 +638,7 @@ impl Partition {
             Some(watch) if read.is_ok() && diverging.is_none() => {
                 state.watch_after_read(request, watch, &mut outcome)
             }
-            Some(_) | None => CommitQueueStatus::NotQueued,
+            Some(_) | None => CommitRequest::None,
         };
         drop(state);
 
@@ -736,7 +707,7 @@ impl Partition {
     pub fn unsynced_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
         let epoch = state.replica.leader_epoch();
-        state.replica.has_unsynced_records().then(|| AwaitedOffset {
+        state.has_unsynced_records().then(|| AwaitedOffset {
             end: state.log.log_end(),
             epoch,
         })
@@ -893,20 +864,21 @@ impl Partition {
     }
 }
 
-/// Returns where the reader's log diverges from this one, based on its last fetched epoch (KIP-595). Returns `None` if
-/// it does not diverge, or if the request has no such epoch.
-fn find_diverging_epoch(
+/// Returns where the reader's log diverges from this one, based on its last fetched epoch and its next offset
+/// (KIP-595). Returns `None` if it does not diverge, or if the request has no such epoch.
+pub(super) fn diverging_epoch(
     state: &LockedPartitionState,
-    request: &ReadRequest,
+    (requested_epoch, offset): (LeaderEpoch, Offset),
+    is_follower: bool,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
-    let requested_epoch = request.last_fetched_epoch;
     if requested_epoch.0 < 0 {
         return Ok(None);
     }
 
-    let epoch_end = match request.follower {
-        Some(_) => state.epoch_end(requested_epoch),
-        None => state.epoch_end_for_consumer(requested_epoch),
+    let epoch_end = if is_follower {
+        state.epoch_end(requested_epoch)
+    } else {
+        state.epoch_end_for_consumer(requested_epoch)
     };
     let Some((epoch, end)) = epoch_end else {
         let reason = format!(
@@ -916,9 +888,8 @@ fn find_diverging_epoch(
     };
 
     // A mirrored leader that has restarted its log has no record in common with a follower.
-    let is_restarted =
-        state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
-    let has_diverged = is_restarted || epoch < requested_epoch || end < request.offset;
+    let is_restarted = state.is_mirrored && is_follower && state.log.epochs().latest().is_none();
+    let has_diverged = is_restarted || epoch < requested_epoch || end < offset;
     Ok(has_diverged.then_some((epoch, end)))
 }
 

@@ -136,7 +136,7 @@ impl Partition {
         let woken = if state.log.log_start() > old_start {
             state.take_fetch_waiters()
         } else {
-            Vec::new()
+            super::Wakeups::new()
         };
         drop(state);
         wake_all(woken);

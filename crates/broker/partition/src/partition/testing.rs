@@ -3,7 +3,7 @@
 use crate::partition::{LogDirContext, Partition, log_config};
 use config::TopicConfig;
 use log_dirs::{Committer, DiskSpaceBudget};
-use partition_log::{Disk, FaultyMemDisk, Log, LogOptions, commit_pending_syncs};
+use partition_log::{Disk, FaultyMemDisk, Journal, Log, LogOptions, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use replication::{LeaderAndIsr, Replica};
 use std::cell::Cell;
@@ -71,6 +71,7 @@ pub(crate) fn new_unassigned_partition(
     let dir_context = Arc::new(LogDirContext {
         dir: 0,
         committer: Arc::clone(committer),
+        journal: super::JournalCommits::new(&Arc::new(Journal::new(0)), committer),
         flusher: Arc::default(),
         verification_requests: super::VerificationRequests::default(),
         disk_space: Arc::new(DiskSpaceBudget::new(0)),

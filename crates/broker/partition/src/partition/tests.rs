@@ -7,9 +7,12 @@ mod first_batches;
 mod mirrored;
 mod missing_segments;
 mod replica_cleanup;
+mod streams;
 
-use super::append::CommitRequester;
-use super::{CommitGroup, Partition, PartitionEvent, WakeupSignal, log_config};
+use super::{
+    Acknowledgement, AppendOutcome, CommitGroup, CommitSignal, Partition, PartitionEvent,
+    WakeupSignal, log_config,
+};
 use crate::partition::testing::{
     drain_commits, elect_leader, new_leader_partition, new_unassigned_partition, replace_log,
     sample_batch,
@@ -25,7 +28,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use test_util::ManualClock;
-use types::{AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
+use types::{
+    ApiError, AwaitedOffset, Clock, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset,
+    Timestamp,
+};
+
+/// Appends a producer's batch of one record.
+fn produce(
+    partition: &Arc<Partition>,
+    acknowledgement: Acknowledgement<'_, '_>,
+) -> Result<AppendOutcome, ApiError> {
+    let bytes = sample_batch();
+    let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
+
+    partition.append_produced(
+        &batch,
+        acknowledgement,
+        None,
+        Timestamp(0),
+        &mut CommitGroup::default(),
+    )
+}
 
 fn use_page_cache(partition: &Arc<Partition>) {
     let overrides = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
@@ -233,7 +256,8 @@ fn records_become_durable_if_a_truncation_is_prepared_during_their_commit() {
             Timestamp(0),
         )
         .unwrap();
-    let must_wait = || partition.watch_for_sync(&Arc::default(), &mut CommitGroup::default());
+    let must_wait =
+        || partition.watch_for_sync(Offset(1), &Arc::default(), &mut CommitGroup::default());
     assert!(must_wait());
     let mut commit = committer.start_commit().unwrap();
     // No call to `truncate_to` follows, as when the truncation is refused.
@@ -467,19 +491,8 @@ fn acks_1_records_are_synced_on_demand_or_after_a_delay() {
     let clock = Arc::new(ManualClock::default());
     let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn types::Clock>));
     let partition = new_leader_partition(&disk, &committer, 0);
-    let append = |acks| {
-        let bytes = sample_batch();
-        partition
-            .append(
-                &ValidBatch::from_internal_batch(&bytes).unwrap(),
-                acks,
-                CommitRequester::Append,
-                |_| Ok(()),
-                Timestamp(0),
-            )
-            .unwrap();
-    };
-    append(1);
+    let append = || produce(&partition, Acknowledgement::Written).unwrap();
+    append();
     assert!(
         !run_group_commit(&disk, &committer),
         "no commit should run while no request is waiting"
@@ -489,20 +502,20 @@ fn acks_1_records_are_synced_on_demand_or_after_a_delay() {
     assert_eq!(partition.high_watermark(), Offset(1));
     // Each of these triggers an immediate disk sync: a consumer that starts waiting after the append, a consumer that
     // was already waiting, and a producer with acks=all.
-    append(0);
+    append();
     partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
     assert!(run_group_commit(&disk, &committer));
     partition.watch(&Arc::default(), PartitionEvent::RecordsVisible);
-    append(1);
+    append();
     assert!(run_group_commit(&disk, &committer));
-    append(1);
+    append();
     let waits = partition.wait_committed(
         awaited_offset(4),
         &Arc::default(),
         &mut CommitGroup::default(),
     );
     assert_eq!(waits, Ok(false));
-    append(-1);
+    produce(&partition, Acknowledgement::Committed(None)).unwrap();
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(5));
     clock.advance(LAG_MS_MAX.unsigned_abs());
@@ -567,11 +580,13 @@ fn min_insync_replicas_is_capped_at_replication_factor() {
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &overrides).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     let bytes = sample_batch();
-    let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
     let append = |replicas, isr, acks| {
         elect_leader(&partition, 1, 0, (replicas, isr));
-        partition
-            .append_produced(&batch, acks, None, Timestamp(0))
+        let acknowledgement = match acks {
+            -1 => Acknowledgement::Committed(None),
+            _ => Acknowledgement::Written,
+        };
+        produce(&partition, acknowledgement)
             .map(drop)
             .map_err(|error| error.code)
     };
@@ -601,23 +616,15 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
         .collect();
     let bytes = sample_batch();
     let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
+    let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
+    let (mut signal, mut group) = (CommitSignal::new(&clock, all.len()), CommitGroup::default());
     for partition in &all {
+        let acknowledgement = Acknowledgement::Committed(Some(&mut signal));
         partition
-            .append_produced(&batch, -1, None, Timestamp(0))
+            .append_produced(&batch, acknowledgement, None, Timestamp(0), &mut group)
             .unwrap();
-        assert!(
-            !run_group_commit(&disk, &committer),
-            "an append alone should not request a commit"
-        );
     }
-    let (signal, mut group) = (Arc::new(WakeupSignal::default()), CommitGroup::default());
-    signal.wake_after_notifications(all.len());
-    for partition in &all {
-        assert_eq!(
-            partition.wait_committed(awaited_offset(1), &signal, &mut group),
-            Ok(false)
-        );
-    }
+    let signal = signal.finish().expect("the batches should wait");
     assert!(!run_group_commit(&disk, &committer));
     drop(group);
     let mut notified = std::pin::pin!(signal.notified());
@@ -693,14 +700,7 @@ fn produce_after_topic_deletion_does_not_take_log_dir_offline() {
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
     let old = deleted_partition(&disk, &committer);
     let bytes = sample_batch();
-    let error = old
-        .append_produced(
-            &ValidBatch::from_internal_batch(&bytes).unwrap(),
-            1,
-            None,
-            Timestamp(0),
-        )
-        .unwrap_err();
+    let error = produce(&old, Acknowledgement::Written).unwrap_err();
     assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(
         old.append_internal(&bytes, Timestamp(0)).unwrap_err().code,
@@ -723,15 +723,7 @@ fn produce_to_deleted_topic_does_not_write_to_recreated_topic() {
     }
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(new.high_watermark(), Offset(3));
-    let bytes = sample_batch();
-    let error = old
-        .append_produced(
-            &ValidBatch::from_internal_batch(&bytes).unwrap(),
-            1,
-            None,
-            Timestamp(777),
-        )
-        .unwrap_err();
+    let error = produce(&old, Acknowledgement::Written).unwrap_err();
     assert_eq!(error.code, ErrorCode::UnknownTopicOrPartition);
     let read = new.read_internal(Offset(0), 1 << 20).unwrap();
     let batches = record::Batches::new(&read).map(|batch| batch.unwrap().header);
@@ -818,7 +810,7 @@ fn replica_accepts_first_batch_that_begins_before_its_log_start_offset() {
         (start, Offset(9))
     );
     let (signal, mut group) = (Arc::new(WakeupSignal::default()), CommitGroup::default());
-    assert!(partition.watch_for_sync(&signal, &mut group));
+    assert!(partition.watch_for_sync(Offset(9), &signal, &mut group));
     drop(group);
     assert!(run_group_commit(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));

@@ -203,7 +203,7 @@ impl Partition {
             state.replica.on_log_start_advanced(new_start);
             state.take_fetch_waiters()
         } else {
-            Vec::new()
+            super::Wakeups::new()
         };
         drop(state);
         wake_all(woken);

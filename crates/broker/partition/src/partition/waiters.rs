@@ -1,12 +1,13 @@
-//! Tracks the requests that are waiting on partitions. A request that waits for several partitions is woken only once,
-//! and the disk syncs for those partitions are requested together.
+//! Tracks the requests that are waiting on partitions. A request that waits for several partitions is woken only once.
 
 mod signal;
 
-use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, wake_all};
-use log_dirs::{Committer, GroupCommitMember};
+use super::{
+    CommitGroup, CommitQueueStatus, CommitRequest, LockedPartitionState, Partition, PartitionEvent,
+    Wakeups, wake_all,
+};
 use std::sync::{Arc, atomic};
-use types::{ApiError, AwaitedOffset, Offset};
+use types::{ApiError, AwaitedOffset, Clock, MonotonicTime, NodeId, Offset};
 
 pub use signal::WakeupSignal;
 
@@ -54,18 +55,63 @@ impl LockedPartitionState {
     }
 
     /// Removes and returns the waiters for `event`.
-    pub(super) fn take_waiters(&mut self, event: PartitionEvent) -> Vec<Arc<WakeupSignal>> {
+    pub(super) fn take_waiters(&mut self, event: PartitionEvent) -> Wakeups {
         self.take_matching_waiters(|awaited| awaited == event)
     }
 
+    /// Removes and returns the waiters of followers' fetches and fetch sessions, and makes their streams read the log.
+    pub(super) fn take_follower_waiters(&mut self) -> Wakeups {
+        let mut woken = self.take_fetching_followers();
+        self.mark_streams_unread(&mut woken);
+        woken
+    }
+
     /// Removes and returns the waiters of followers' fetches and fetch sessions.
-    pub(super) fn take_follower_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+    pub(super) fn take_fetching_followers(&mut self) -> Wakeups {
         self.record_waiting_followers();
         self.take_matching_waiters(|awaited| matches!(awaited, PartitionEvent::FollowerUpdate(_)))
     }
 
+    /// Drops the waiter that a follower's fetch session has left, and records that follower's log start offset.
+    pub(super) fn on_follower_joined_stream(
+        &mut self,
+        node: NodeId,
+        log_start: Offset,
+        woken: &mut Wakeups,
+    ) {
+        self.record_waiting_followers();
+        woken.extend(self.take_waiters(PartitionEvent::FollowerUpdate(node)));
+        self.event_waiters.shrink_to_fit();
+
+        if self.replica.on_follower_log_start(node, log_start) {
+            woken.extend(self.take_waiters(PartitionEvent::Deleted));
+        }
+    }
+
+    /// Gives the time `synced_at` to the requests whose records a sync up to `synced_end` is about to make durable.
+    pub(super) fn report_sync_to_waiters(
+        &self,
+        synced_end: Offset,
+        synced_at: impl FnOnce() -> MonotonicTime,
+    ) {
+        let previous_end = self.replica.durable_end_offset();
+        if self.commit_waiters.is_empty()
+            || !self.replica.requires_fsync()
+            || synced_end <= previous_end
+        {
+            return;
+        }
+
+        let time = synced_at();
+        for (awaited, signal) in &self.commit_waiters {
+            if previous_end < awaited.end && awaited.end <= synced_end {
+                signal.record_sync(time);
+            }
+        }
+    }
+
     /// Removes and returns the waiters of consumers and followers, after the log's offset range has changed.
-    pub(super) fn take_fetch_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
+    pub(super) fn take_fetch_waiters(&mut self) -> Wakeups {
         let mut woken = self.take_follower_waiters();
         woken.extend(self.take_waiters(PartitionEvent::RecordsVisible));
         woken
@@ -74,7 +120,7 @@ impl LockedPartitionState {
     pub(super) fn take_matching_waiters(
         &mut self,
         matches: impl Fn(PartitionEvent) -> bool,
-    ) -> Vec<Arc<WakeupSignal>> {
+    ) -> Wakeups {
         let into_signal = |mut waiter: EventWaiter| {
             waiter.report_change();
             waiter.signal
@@ -98,6 +144,8 @@ impl LockedPartitionState {
     /// Makes consumers read the partition in their next fetch, without waking them. That fetch then waits for the new
     /// records to be synced, however short its timeout. Returns whether there are any consumers.
     pub(super) fn report_append_to_consumers(&mut self) -> bool {
+        self.has_early_acknowledgement = true;
+
         let mut has_consumer = false;
         for waiter in &mut self.event_waiters {
             if waiter.event == PartitionEvent::RecordsVisible && !waiter.is_closed() {
@@ -124,37 +172,30 @@ impl Partition {
             return Ok(true);
         }
 
-        state.commit_waiters.push((awaited, Arc::clone(signal)));
-        let followers = self.on_commit_waiter_added(&mut state);
-        let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
+        let followers = self.add_commit_waiter(&mut state, awaited, signal);
+        let request = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
 
-        if enqueue != CommitQueueStatus::NotQueued {
-            group.add(self);
-        }
+        group.add(self, request);
         wake_all(followers);
         Ok(false)
+    }
+
+    /// Makes the high watermark notify `signal` when it passes `awaited`. Returns the followers to wake.
+    pub(super) fn add_commit_waiter(
+        &self,
+        state: &mut LockedPartitionState,
+        awaited: AwaitedOffset,
+        signal: &Arc<WakeupSignal>,
+    ) -> Wakeups {
+        state.commit_waiters.push((awaited, Arc::clone(signal)));
+        self.on_commit_waiter_added(state)
     }
 
     /// Returns whether the records cannot be committed before this replica has synced them.
     pub fn awaits_sync(&self, awaited: AwaitedOffset) -> bool {
         let state = self.lock();
-        state.replica.has_unsynced_records() && state.replica.durable_end_offset() < awaited.end
-    }
-
-    /// Gives the time to the requests whose records a sync up to `synced_end` is about to make durable.
-    pub(super) fn report_sync_to_waiters(&self, state: &LockedPartitionState, synced_end: Offset) {
-        if state.commit_waiters.is_empty() || !state.replica.requires_fsync() {
-            return;
-        }
-
-        let now = self.now();
-        let previous_end = state.replica.durable_end_offset();
-        for (awaited, signal) in &state.commit_waiters {
-            if previous_end < awaited.end && awaited.end <= synced_end {
-                signal.record_sync(now);
-            }
-        }
+        state.has_unsynced_records() && state.durable_end_offset() < awaited.end
     }
 
     /// Notifies `signal` once, after the next `event`.
@@ -162,7 +203,7 @@ impl Partition {
         let mut state = self.lock();
         state.add_fetch_waiter(EventWaiter::new(signal, event, None));
         let enqueue = if matches!(event, PartitionEvent::FollowerUpdate(_)) {
-            CommitQueueStatus::NotQueued
+            CommitRequest::None
         } else {
             state.raise_commit_urgency(CommitQueueStatus::Immediate)
         };
@@ -171,14 +212,16 @@ impl Partition {
     }
 
     /// Requests a disk sync through `group`, and notifies `signal` when more of the log has been synced. Returns false
-    /// if the whole log is already on disk.
+    /// if the records below `end` are already on disk.
     pub fn watch_for_sync(
         self: &Arc<Self>,
+        end: Offset,
         signal: &Arc<WakeupSignal>,
         group: &mut CommitGroup,
     ) -> bool {
         let mut state = self.lock();
-        if !state.replica.has_unsynced_records() || !state.is_online() {
+        if !state.has_unsynced_records() || state.durable_end_offset() >= end || !state.is_online()
+        {
             return false;
         }
 
@@ -187,9 +230,7 @@ impl Partition {
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
 
-        if enqueue != CommitQueueStatus::NotQueued {
-            group.add(self);
-        }
+        group.add(self, enqueue);
         true
     }
 
@@ -205,48 +246,49 @@ impl Partition {
     }
 }
 
-/// A set of partitions whose disk syncs are requested together when the set is dropped. If they were requested one by
-/// one, the first partition would start a sync alone, and the others would have to wait for it to finish.
-#[derive(Default)]
-pub struct CommitGroup {
-    committer: Option<Arc<Committer>>,
-    members: Vec<Arc<dyn GroupCommitMember>>,
+/// The signal of a request whose batches wait to be committed. It is created for the first batch that has to wait.
+pub struct CommitSignal<'c> {
+    clock: &'c Arc<dyn Clock>,
+    batch_count: usize,
+    waiting_count: usize,
+    signal: Option<Arc<WakeupSignal>>,
 }
 
-impl CommitGroup {
-    /// Adds a partition to the set. The caller must already have marked the partition as queued for a disk sync.
-    pub(super) fn add(&mut self, partition: &Arc<Partition>) {
-        let dir_context = partition.dir_context.load();
-
-        let is_same_dir = self
-            .committer
-            .as_ref()
-            .is_some_and(|committer| Arc::ptr_eq(committer, &dir_context.committer));
-        if !is_same_dir {
-            self.request_commit();
-            self.committer = Some(Arc::clone(&dir_context.committer));
-        }
-
-        self.members
-            .push(Arc::clone(partition) as Arc<dyn GroupCommitMember>);
-    }
-
-    /// Returns the partitions for which no disk sync has been requested yet, so that the caller can sync them itself.
-    /// They are all in the same log directory as the partition that was added last.
-    pub fn into_partitions(mut self) -> Vec<Arc<dyn GroupCommitMember>> {
-        self.committer = None;
-        std::mem::take(&mut self.members)
-    }
-
-    fn request_commit(&mut self) {
-        if let Some(committer) = self.committer.take() {
-            committer.enqueue_all(std::mem::take(&mut self.members));
+impl<'c> CommitSignal<'c> {
+    /// Prepares the signal of a request with `batch_count` batches.
+    pub fn new(clock: &'c Arc<dyn Clock>, batch_count: usize) -> Self {
+        Self {
+            clock,
+            batch_count,
+            waiting_count: 0,
+            signal: None,
         }
     }
-}
 
-impl Drop for CommitGroup {
-    fn drop(&mut self) {
-        self.request_commit();
+    /// Counts one more batch that waits, and returns the signal that it must notify once.
+    pub(super) fn add_batch(&mut self) -> &Arc<WakeupSignal> {
+        self.waiting_count += 1;
+        assert!(
+            self.waiting_count <= self.batch_count,
+            "more than {} batches wait",
+            self.batch_count
+        );
+
+        self.signal.get_or_insert_with(|| {
+            let signal = WakeupSignal::with_clock(Arc::clone(self.clock));
+            signal.wake_after_notifications(self.batch_count);
+            Arc::new(signal)
+        })
+    }
+
+    /// Returns the signal, if any batch waits. It fires when all of those are committed or must be checked again.
+    #[must_use]
+    pub fn finish(self) -> Option<Arc<WakeupSignal>> {
+        let signal = self.signal?;
+
+        for _ in self.waiting_count..self.batch_count {
+            signal.notify_one();
+        }
+        Some(signal)
     }
 }

@@ -1,16 +1,13 @@
-//! Builds the fetcher's requests: fetches, acknowledgements and nudges.
+//! Builds the fetcher's requests: fetches and nudges.
 
-use super::{Fetcher, send_and_forget, throttle_delay};
+use super::Fetcher;
 use crate::THROTTLED_FETCH_BYTES_MAX;
-use crate::disk_sync::{self, FollowerSyncMode};
-use network::PeerAddress;
 use partition::partition::FetchPosition;
-use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
+use protocol::custom_tagged_fields::REPLICATION_STREAM_TAG;
 use protocol::messages::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 use protocol::wire::UnknownTags;
-use replication::{FetchMode, READ_AHEAD_DEPTH};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use types::TopicIdPartition;
@@ -24,7 +21,7 @@ impl Fetcher {
             .map(|followed| &followed.partition);
         let bytes = match partition {
             Some(partition) if partition.pause_reason().is_some() => 0,
-            Some(partition) if throttle_delay(&self.deps, partition).is_some() => {
+            Some(partition) if self.deps.throttle_delay(partition).is_some() => {
                 THROTTLED_FETCH_BYTES_MAX
             }
             _ => usize::MAX,
@@ -76,42 +73,10 @@ impl Fetcher {
         }
     }
 
-    /// Returns a request within the session that changes no partition.
-    pub(super) fn session_request(
-        &self,
-        mode: FetchMode,
-        epoch: i32,
-        max_wait: Duration,
-    ) -> FetchRequest<'static> {
-        // The fetches that a series has in flight share the size limit of one response.
-        let bytes_max = match mode.read_ahead {
-            Some(_) => self.response_limit.bytes().div_ceil(READ_AHEAD_DEPTH),
-            None => self.response_limit.bytes(),
-        };
-
-        // In a full fetch, the tag asks the leader which modes it supports.
-        let unknown_tags = if epoch == 0 || mode != FetchMode::STANDARD {
-            UnknownTags::single(FETCH_PURPOSE_TAG, mode.to_bytes())
-        } else {
-            UnknownTags::default()
-        };
-
-        FetchRequest {
-            max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
-            min_bytes: self.bytes_min,
-            max_bytes: i32::try_from(bytes_max).unwrap_or(i32::MAX),
-            session_id: self.session.id,
-            session_epoch: epoch,
-            unknown_tags,
-            ..self.sessionless_request()
-        }
-    }
-
     /// Returns the session's next request, which lists `to_fetch` and the forgotten partitions.
     pub(super) fn build_request(
         &mut self,
         to_fetch: &[(TopicIdPartition, FetchPosition)],
-        mode: FetchMode,
     ) -> FetchRequest<'static> {
         // Do not wait at the leader while other partitions need the next request to join the session.
         let max_wait = if self.has_more_to_add {
@@ -120,8 +85,22 @@ impl Fetcher {
             self.max_wait
         };
 
-        let mut request = self.session_request(mode, self.session.epoch, max_wait);
-        request.topics = self.fetch_topics(to_fetch);
+        let unknown_tags = if self.session.epoch == 0 && self.stream.is_some() {
+            UnknownTags::single(REPLICATION_STREAM_TAG, Vec::new())
+        } else {
+            UnknownTags::default()
+        };
+
+        let mut request = FetchRequest {
+            max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
+            min_bytes: self.bytes_min,
+            max_bytes: i32::try_from(self.response_limit.bytes()).unwrap_or(i32::MAX),
+            session_id: self.session.id,
+            session_epoch: self.session.epoch,
+            topics: self.fetch_topics(to_fetch),
+            unknown_tags,
+            ..self.sessionless_request()
+        };
 
         // A full fetch starts a new session, which has nothing to forget.
         let forgotten = std::mem::take(&mut self.forgotten_partitions);
@@ -136,39 +115,5 @@ impl Fetcher {
         }
 
         request
-    }
-
-    /// Syncs partitions whose next records have already been requested, and acknowledges their records.
-    pub(super) async fn sync_and_acknowledge<'k>(
-        &self,
-        leader: &PeerAddress,
-        keys: impl Iterator<Item = &'k TopicIdPartition> + Clone,
-    ) {
-        // This thread must stay free to send the fetch and receive its response.
-        let unsynced = self.unsynced_partitions(keys.clone());
-        disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
-
-        let with_position = |key: &TopicIdPartition| {
-            let position = self.partitions.get(key)?.partition.fetch_position()?;
-            Some((*key, position))
-        };
-        let positions = Vec::from_iter(keys.filter_map(with_position));
-
-        // A request without partitions would be a nudge.
-        if positions.is_empty() {
-            return;
-        }
-
-        let request = FetchRequest {
-            topics: self.fetch_topics(&positions),
-            unknown_tags: UnknownTags::single(
-                FETCH_PURPOSE_TAG,
-                FetchMode::ACKNOWLEDGEMENT.to_bytes(),
-            ),
-            ..self.sessionless_request()
-        };
-
-        let timeout = self.max_wait + self.request_timeout;
-        send_and_forget(&*self.acknowledgements, leader, &request, timeout);
     }
 }

@@ -1,10 +1,8 @@
 //! Chooses the partitions that the next fetch lists: those whose position differs from the one in the fetch session.
 
-use super::{Fetcher, PartitionFetchState, throttle_delay};
+use super::{Fetcher, PartitionFetchState};
 use crate::context::ReplicationContext;
 use partition::partition::FetchPosition;
-use replication::FetchPurpose;
-use std::collections::BTreeSet;
 use tokio::time::Instant;
 use types::TopicIdPartition;
 
@@ -16,9 +14,6 @@ const MAX_LISTED_PARTITIONS: usize = 200_000;
 /// The list of partitions for one fetch, while it is being built.
 struct SessionUpdates {
     now: Instant,
-    is_pipelined: bool,
-    /// The partitions that are listed even if their position has not changed.
-    to_repeat: BTreeSet<TopicIdPartition>,
     /// How many more partitions the request may add to the session.
     additions_left: usize,
     to_fetch: Vec<(TopicIdPartition, FetchPosition)>,
@@ -34,21 +29,14 @@ enum ChangeStatus {
 }
 
 impl SessionUpdates {
-    /// Lists a partition at `position`, unless the session already has that position and it need not be repeated.
-    /// Returns whether it was listed.
+    /// Lists a partition at `position`, unless the session already has that position. Returns whether it was listed.
     fn list_if_needed(
         &mut self,
         key: TopicIdPartition,
         followed: &mut PartitionFetchState,
-        mut position: FetchPosition,
+        position: FetchPosition,
     ) -> bool {
-        // A pipelined fetch acknowledges nothing, so it can start after records that are not on disk yet.
-        if self.is_pipelined {
-            position.next = position.log_end;
-        }
-
-        let is_unchanged = followed.session_position == Some(position);
-        if is_unchanged && !self.to_repeat.contains(&key) {
+        if followed.session_position == Some(position) {
             return false;
         }
 
@@ -63,18 +51,7 @@ impl SessionUpdates {
 
 impl Fetcher {
     /// Returns the partitions to add to or update in the session, with their fetch positions.
-    pub(super) fn session_updates(
-        &mut self,
-        purpose: FetchPurpose,
-    ) -> Vec<(TopicIdPartition, FetchPosition)> {
-        let is_pipelined = purpose == FetchPurpose::RecordsOnly;
-
-        // A position that a pipelined fetch has listed acknowledges nothing until another fetch repeats it.
-        let to_repeat = if is_pipelined {
-            BTreeSet::new()
-        } else {
-            std::mem::take(&mut self.pipelined_partitions)
-        };
+    pub(super) fn session_updates(&mut self) -> Vec<(TopicIdPartition, FetchPosition)> {
         // Without a session, partitions cannot be added over several requests: each must list them all.
         let additions_left = if self.session.is_denied {
             MAX_LISTED_PARTITIONS
@@ -83,8 +60,6 @@ impl Fetcher {
         };
         let mut updates = SessionUpdates {
             now: Instant::now(),
-            is_pipelined,
-            to_repeat,
             additions_left,
             to_fetch: Vec::new(),
         };
@@ -95,10 +70,6 @@ impl Fetcher {
         self.changed_partitions = changed;
 
         let mut to_fetch = updates.to_fetch;
-        if is_pipelined {
-            self.pipelined_partitions
-                .extend(to_fetch.iter().map(|(key, _)| key));
-        }
         if self.session.is_denied {
             self.rotation.apply(&mut to_fetch, |(key, _)| key);
         }
@@ -113,6 +84,9 @@ impl Fetcher {
         key: TopicIdPartition,
         updates: &mut SessionUpdates,
     ) -> ChangeStatus {
+        if self.is_streamed(key) {
+            return ChangeStatus::Handled;
+        }
         let Some(followed) = self.partitions.get_mut(&key) else {
             return ChangeStatus::Handled;
         };
@@ -162,7 +136,7 @@ impl PartitionFetchState {
             return;
         }
 
-        self.paused_until = match throttle_delay(deps, &self.partition) {
+        self.paused_until = match deps.throttle_delay(&self.partition) {
             Some(wait) if !wait.is_zero() => Some(now + wait),
             Some(_) | None => None,
         };

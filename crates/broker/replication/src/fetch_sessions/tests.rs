@@ -2,8 +2,8 @@ use super::{
     FetchContext, FetchSession, PartitionKey, PartitionRequest, PartitionResponseSummary,
     PartitionToRead, SessionRequest, SessionTopic,
 };
-use crate::{FetchPurpose, Isolation, ReadPosition};
-use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
+use crate::Isolation;
+use types::{ErrorCode, Uuid};
 
 const CONTEXT: FetchContext = FetchContext {
     follower: None,
@@ -18,7 +18,7 @@ const UNCHANGED: PartitionResponseSummary = PartitionResponseSummary {
     has_omitted_records: false,
     failed: false,
     is_idle: false,
-    end: None,
+    is_drained: false,
 };
 const IDLE: PartitionResponseSummary = PartitionResponseSummary {
     is_idle: true,
@@ -47,7 +47,6 @@ fn request(epoch: i32, partitions: &[i32], forgotten: &[i32]) -> SessionRequest 
         last_fetched_epoch: -1,
         bytes_max: 100,
         log_start: -1,
-        purpose: FetchPurpose::Standard,
     };
     SessionRequest {
         epoch,
@@ -57,7 +56,6 @@ fn request(epoch: i32, partitions: &[i32], forgotten: &[i32]) -> SessionRequest 
             .collect(),
         forgotten_partitions: forgotten.iter().copied().map(partition_key).collect(),
         uses_topic_ids: true,
-        is_continuation: false,
         context: CONTEXT,
     }
 }
@@ -224,55 +222,21 @@ fn forgotten_partitions_are_compacted_only_when_they_are_the_majority() {
 }
 
 #[test]
-fn continuation_reads_past_the_previous_response_and_leaves_no_trace() {
-    let reads = |session: &FetchSession| {
-        let requests = session
-            .active_partitions()
-            .into_iter()
-            .map(|one| one.request);
-        Vec::from_iter(requests.map(|one| (one.fetch_offset, one.last_fetched_epoch, one.purpose)))
-    };
-    let end = ReadPosition {
-        offset: Offset(7),
-        last_epoch: LeaderEpoch(3),
-    };
-
-    let mut session = open_session(2, UNCHANGED);
-    fetch(&mut session, request(1, &[], &[]));
-    session.record_response(
-        0,
-        PartitionResponseSummary {
-            end: Some(end),
-            ..WITH_RECORDS
-        },
-    );
-    session.record_response(1, UNCHANGED);
-
-    let continuation = SessionRequest {
-        is_continuation: true,
-        ..request(2, &[], &[])
-    };
-    session.update(continuation).unwrap();
-    let mut continued = reads(&session);
-    continued.sort_by_key(|(offset, ..)| *offset);
-    assert_eq!(
-        continued,
-        [
-            (0, -1, FetchPurpose::RecordsOnly),
-            (7, 3, FetchPurpose::RecordsOnly)
-        ]
-    );
-
-    let committed = PartitionResponseSummary {
+fn drained_partition_is_not_read_again_when_the_consumer_moves_to_its_end() {
+    let drained = PartitionResponseSummary {
         high_watermark: 7,
-        ..IDLE
+        is_drained: true,
+        ..WITH_RECORDS
     };
-    assert!(session.record_response(0, committed));
-    assert!(session.record_response(1, committed));
+    let mut session = open_session(4, drained);
+    session.activate(&[2]);
 
-    // The follower has discarded that response, and its positions have not changed.
-    fetch(&mut session, request(3, &[], &[]));
-    assert_eq!(reads(&session), [(0, -1, FetchPurpose::Standard); 2]);
-    assert!(session.record_response(0, committed));
-    assert!(session.record_response(1, committed));
+    // Partition 1 is not at its end, 2 has changed since, and 3 is not listed because its records were not processed.
+    let mut next = request(1, &[0, 1, 2], &[]);
+    for ((_, partition), offset) in next.partitions.iter_mut().zip([7, 6, 7]) {
+        partition.fetch_offset = offset;
+    }
+
+    assert_eq!(fetch(&mut session, next), [1, 2, 3]);
+    assert_eq!(indexes(&session.activate(&[0])), [0]);
 }

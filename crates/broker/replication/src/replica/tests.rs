@@ -1,7 +1,8 @@
 mod randomized;
 
-use super::{FollowerIdentity, IsrProposal, LeaderAndIsr, LeaderCompactionState, Replica};
-use crate::fetch_mode::FetchMode;
+use super::{
+    FollowerIdentity, IsrProposal, LeaderAndIsr, LeaderCompactionState, Replica, StreamedProgress,
+};
 use types::{BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp};
 
 const LAG_MAX_MS: i64 = 30_000;
@@ -58,19 +59,29 @@ fn follower(node: i32) -> FollowerIdentity {
     }
 }
 
+fn streamed(acknowledged_end: i64, sent_end: i64, caught_up_at: MonotonicTime) -> StreamedProgress {
+    StreamedProgress {
+        follower: follower(2),
+        acknowledged_end: Offset(acknowledged_end),
+        sent_end: Offset(sent_end),
+        caught_up_at,
+        alive_at: caught_up_at,
+    }
+}
+
 #[test]
 fn follower_that_acknowledges_a_round_trip_behind_stays_in_the_isr() {
     let mut replica = leader_replica(&[1, 2]);
 
-    // The follower is always three appends behind, and every tenth report is a fetch.
-    for step in 0..100 {
+    replica.on_follower_fetch(at_ms(0), follower(2), Offset(10));
+
+    // The follower is always three appends behind.
+    for step in 3..100 {
         let now = at_ms(step * LAG_MAX_MS / 50);
         replica.on_appended(Offset(13 + step));
 
-        match step % 10 {
-            0 => replica.on_follower_fetch(now, follower(2), Offset(10 + step)),
-            _ => replica.on_follower_acknowledgement(now, follower(2), Offset(10 + step)),
-        };
+        let sent_at = at_ms((step - 3) * LAG_MAX_MS / 50);
+        replica.on_streamed(std::iter::once(streamed(10 + step, 13 + step, sent_at)));
         assert_eq!(
             replica.propose_isr(now, LAG_MAX_MS, |_| true),
             None,
@@ -544,14 +555,28 @@ fn high_watermark_follows_the_log_start_offset() {
 }
 
 #[test]
-fn fetch_that_runs_ahead_of_the_disk_acknowledges_nothing() {
-    let replica = leader_replica(&[1, 2]);
-    let records_only = FetchMode::from_bytes(&[1]);
+fn streamed_records_count_once_the_same_process_has_acknowledged_them() {
+    let mut replica = leader_replica(&[1, 2]);
+    assert!(!replica.may_stream(follower(2), Offset(8)));
 
-    assert!(replica.is_acknowledgement(FetchMode::STANDARD));
-    assert!(replica.is_acknowledgement(FetchMode::ACKNOWLEDGEMENT));
-    assert!(!replica.is_acknowledgement(FetchMode::CONTINUATION));
-    assert!(!replica.is_acknowledgement(records_only));
+    replica.on_follower_fetch(at_ms(1), follower(2), Offset(8));
+    assert!(replica.may_stream(follower(2), Offset(8)));
+    assert!(!replica.may_stream(follower(2), Offset(7)));
+
+    let earlier_process = FollowerIdentity {
+        broker_epoch: BrokerEpoch(49),
+        ..follower(2)
+    };
+    for (follower, acknowledged_end) in [(follower(2), 9), (earlier_process, 10)] {
+        let progress = StreamedProgress {
+            follower,
+            ..streamed(acknowledged_end, 10, at_ms(2))
+        };
+        replica.on_streamed(std::iter::once(progress));
+        replica.on_durable(Offset(10));
+
+        assert_eq!(replica.high_watermark(), Offset(9));
+    }
 }
 
 #[test]

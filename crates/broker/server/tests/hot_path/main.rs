@@ -318,7 +318,7 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check(
         "produce 1 KiB acks=all, fsync",
         idle.cost_per_request(&produce(-1, 9)),
-        16.1,
+        15.1,
         2.1,
     );
     // Back-to-back produce requests cost one more disk call each. Every batch is also written to the write-ahead
@@ -327,7 +327,7 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check(
         "produce 1 KiB acks=all, fsync, back to back",
         busy.cost_per_request(&produce(-1, 9)),
-        16.1,
+        15.1,
         3.1,
     );
 }
@@ -357,13 +357,13 @@ async fn five_small_pipelined_batches_share_one_disk_write() {
 /// Limits how often an `acks=all` produce takes the partition lock, because the event loop and the disk sync thread
 /// contend for that lock.
 #[tokio::test]
-async fn durable_produce_takes_the_partition_lock_four_times() {
+async fn durable_produce_takes_the_partition_lock_three_times() {
     let mut bench = HotPathFixture::start("hot-path-locks", "fsync");
     let frame = produce(-1, 9);
     drop(bench.process_frame(&frame));
     let before = partition::partition::testing::lock_count();
     drop(bench.process_frame(&frame));
-    assert_eq!(partition::partition::testing::lock_count() - before, 4);
+    assert_eq!(partition::partition::testing::lock_count() - before, 3);
 }
 
 /// A timestamp lookup may decompress gigabytes, and a request may name a thousand partitions. The request therefore

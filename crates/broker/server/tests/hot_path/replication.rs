@@ -70,7 +70,7 @@ async fn keyed_records_on_many_partitions() {
         disk_syncs: 0.05,
         write_amplification: 4.36,
         requests: 0.2,
-        allocations: 21.8,
+        allocations: 2.55,
     };
 
     check(&KEYED, &expected).await;
@@ -92,7 +92,7 @@ async fn one_record_per_request() {
         disk_syncs: 1.05,
         write_amplification: 2.27,
         requests: 4.0,
-        allocations: 126.5,
+        allocations: 76.4,
     };
 
     check(&workload, &expected).await;
@@ -114,7 +114,7 @@ async fn full_batches() {
         disk_syncs: 3.0,
         write_amplification: 1.0,
         requests: 4.0,
-        allocations: 129.0,
+        allocations: 84.3,
     };
 
     check(&workload, &expected).await;
@@ -276,12 +276,9 @@ async fn batch_on_a_long_link_does_not_wait_for_the_previous_response() {
 
     let latencies = tokio::task::unconstrained(produce_over_long_link(ROUND_TRIP_MS)).await;
 
-    // At first, the followers have one fetch in flight while they measure the round trip.
-    let (first, rest) = latencies.split_at(10);
-    assert!(first.iter().any(|ms| *ms > ROUND_TRIP_MS), "{latencies:?}");
-    assert_eq!(
-        rest[rest.len() - 10..],
-        [ROUND_TRIP_MS; 10],
+    assert!(latencies.len() > 50, "{latencies:?}");
+    assert!(
+        latencies.iter().all(|ms| *ms == ROUND_TRIP_MS),
         "{latencies:?}"
     );
 }

@@ -44,9 +44,9 @@ struct Cost {
 #[tokio::test(start_paused = true)]
 async fn locks_allocations_and_copies_per_batch() {
     let expected = Cost {
-        locks: 35.0,
-        allocations: 20.4,
-        copies: 15.8,
+        locks: 5.0,
+        allocations: 1.8,
+        copies: 14.1,
     };
 
     // The nodes' tasks are polled many times without a yield, which would exhaust the budget of the test's task.

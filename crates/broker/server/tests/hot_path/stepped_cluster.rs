@@ -21,6 +21,7 @@ use std::fmt;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::{ManualClock, TempDir};
@@ -35,6 +36,8 @@ pub(crate) const NODE_IDS: [i32; 3] = [1, 2, 3];
 /// Node `n` listens on these ports plus `n`.
 const CLIENT_PORT_BASE: u16 = 9_000;
 const CONTROLLER_PORT_BASE: u16 = 9_100;
+/// The connection pool of all senders that have none of their own.
+const SHARED_POOL: usize = 0;
 
 const HOUSEKEEPING_INTERVAL_MS: u64 = 100;
 /// The longest simulated time that [`SteppedCluster::run_until`] waits.
@@ -85,9 +88,31 @@ impl Requester {
     }
 }
 
-/// The requests that have been sent and not yet delivered, each with its destination port.
-#[derive(Default)]
-struct Mailbox(Mutex<Vec<(u16, PeerRequest, Requester)>>);
+/// Identifies a connection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    port: u16,
+    /// The sender's connection pool, or [`SHARED_POOL`].
+    pool: usize,
+}
+
+/// A connection pool, and the requests of all pools that have been sent and not yet delivered.
+#[derive(Clone, Default)]
+struct Mailbox {
+    requests: Arc<Mutex<Vec<(Route, PeerRequest, Requester)>>>,
+    pool: usize,
+    last_pool: Arc<AtomicUsize>,
+}
+
+impl Mailbox {
+    fn push(&self, port: u16, request: PeerRequest, requester: Requester) {
+        let route = Route {
+            port,
+            pool: self.pool,
+        };
+        self.requests.lock().push((route, request, requester));
+    }
+}
 
 impl fmt::Debug for Mailbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -97,9 +122,14 @@ impl fmt::Debug for Mailbox {
 
 impl PeerTransport for Mailbox {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
-        self.0
-            .lock()
-            .push((to.port, request, Requester::Node(on_response)));
+        self.push(to.port, request, Requester::Node(on_response));
+    }
+
+    fn new_connection_pool(&self, _index: usize) -> Option<Arc<dyn PeerTransport>> {
+        Some(Arc::new(Mailbox {
+            pool: self.last_pool.fetch_add(1, Ordering::Relaxed) + 1,
+            ..self.clone()
+        }))
     }
 
     fn watch_for_exit(&self, _address: &PeerAddress, _on_exit: PeerExitCallback) -> ExitWatchGuard {
@@ -109,7 +139,7 @@ impl PeerTransport for Mailbox {
 
 /// A request that a node has received and not yet responded to.
 struct Exchange {
-    port: u16,
+    route: Route,
     key: ApiKey,
     version: i16,
     /// The fetch session, if any. Its requests get their responses in order, as they do on its connection.
@@ -145,7 +175,7 @@ pub(crate) struct SteppedCluster {
     now_ms: u64,
     exchanges: Vec<Exchange>,
     delayed_responses: VecDeque<DelayedResponse>,
-    connections: BTreeMap<u16, SteppedConnection>,
+    connections: BTreeMap<Route, SteppedConnection>,
     mailbox: Arc<Mailbox>,
     nodes: Vec<SteppedNode>,
     clock: Arc<ManualClock>,
@@ -238,9 +268,7 @@ impl SteppedCluster {
         let requester = Requester::Client(Arc::clone(&slot));
 
         self.mailbox
-            .0
-            .lock()
-            .push((port(CLIENT_PORT_BASE, node), request, requester));
+            .push(port(CLIENT_PORT_BASE, node), request, requester);
         slot
     }
 
@@ -310,7 +338,7 @@ impl SteppedCluster {
                 }
             }
 
-            if !has_progressed && self.mailbox.0.lock().is_empty() {
+            if !has_progressed && self.mailbox.requests.lock().is_empty() {
                 return;
             }
         }
@@ -320,17 +348,17 @@ impl SteppedCluster {
     fn deliver_requests(&mut self) -> bool {
         // The mailbox keeps its capacity, so that it does not allocate while a node sends.
         let mut requests = Vec::new();
-        requests.append(&mut self.mailbox.0.lock());
+        requests.append(&mut self.mailbox.requests.lock());
         let has_requests = !requests.is_empty();
 
-        for (port, request, requester) in requests {
+        for (route, request, requester) in requests {
             let frame = request
                 .encode_frame(0, "gate")
                 .expect("the request should encode");
             let connection = self
                 .connections
-                .entry(port)
-                .or_insert_with(|| connect(&mut self.nodes, port));
+                .entry(route)
+                .or_insert_with(|| connect(&mut self.nodes, route.port));
 
             let response = match self.work.count(|| connection.send_frame(&frame[4..])) {
                 Reply::Ready(outgoing) => Box::pin(std::future::ready(Some(outgoing))),
@@ -338,9 +366,9 @@ impl SteppedCluster {
                 other => panic!("unexpected reply to {:?}: {other:?}", request.key),
             };
 
-            self.requests += u64::from(port < CONTROLLER_PORT_BASE);
+            self.requests += u64::from(route.port < CONTROLLER_PORT_BASE);
             self.exchanges.push(Exchange {
-                port,
+                route,
                 key: request.key,
                 version: request.version,
                 session: fetch_session(&request),
@@ -359,15 +387,16 @@ impl SteppedCluster {
         for mut exchange in std::mem::take(&mut self.exchanges) {
             let is_held = self.holds_produce_responses && exchange.key == ApiKey::Produce;
             let precedes = |earlier: &Exchange| {
-                (earlier.port, earlier.session) == (exchange.port, exchange.session)
+                (earlier.route, earlier.session) == (exchange.route, exchange.session)
             };
-            let is_queued = exchange.session.is_some() && self.exchanges.iter().any(precedes);
+            let is_ordered = exchange.session.is_some() || exchange.route.pool != SHARED_POOL;
+            let is_queued = is_ordered && self.exchanges.iter().any(precedes);
             if is_held || is_queued {
                 self.exchanges.push(exchange);
                 continue;
             }
 
-            let connection = &self.connections[&exchange.port];
+            let connection = &self.connections[&exchange.route];
             let poll = || {
                 connection.poll_response(
                     exchange.response.as_mut(),
@@ -394,8 +423,8 @@ impl SteppedCluster {
     fn respond(&mut self, exchange: Exchange, body: Vec<u8>) {
         self.work.count(|| drop(exchange.response));
 
-        let is_from_fetcher = exchange.port < CONTROLLER_PORT_BASE
-            && matches!(exchange.key, ApiKey::Fetch | ApiKey::ApiVersions);
+        let is_from_fetcher = exchange.route.port < CONTROLLER_PORT_BASE
+            && matches!(exchange.key, ApiKey::Fetch | ApiKey::Replicate);
         if !is_from_fetcher || self.round_trip_ms == 0 {
             return exchange.requester.deliver(body, &mut self.work);
         }

@@ -24,6 +24,7 @@ impl GroupCommitMember for TestMember {
             key: None,
             is_low_priority: false,
             bypasses_wal: false,
+            round: None,
         }))
     }
     fn on_sync_complete(self: Arc<Self>, _: &PendingLogSync) {

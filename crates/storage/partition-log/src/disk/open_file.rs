@@ -156,17 +156,36 @@ impl OpenFile {
     /// Returns a new reader, or `None` if the file is closed.
     #[must_use]
     pub fn new_reader(self: &Arc<Self>) -> Option<SegmentReader> {
-        let mut state = self.lock_state();
+        let state = self.lock_state();
         state.file.as_ref()?;
+
+        Some(self.add_reader(state))
+    }
+
+    /// Returns a new reader and the positions of the batches from base offset `from` up to base offset `end`, or up to
+    /// position `size`. Returns `None` unless the tail has all of them.
+    pub(crate) fn new_tail_reader(
+        self: &Arc<Self>,
+        from: Offset,
+        end: Option<Offset>,
+        size: u64,
+    ) -> Option<(SegmentReader, Range<u64>)> {
+        let mut state = self.lock_state();
+        let positions = state.tail.as_mut()?.locate_read(from, end, size)?;
+
+        Some((self.add_reader(state), positions))
+    }
+
+    fn add_reader(self: &Arc<Self>, mut state: MutexGuard<'_, FileState>) -> SegmentReader {
         state.reader_count += 1;
         drop(state);
 
-        self.was_accessed.store(true, Ordering::Relaxed);
-        Some(SegmentReader {
+        self.mark_accessed();
+        SegmentReader {
             file: Arc::clone(self),
             truncation_count: self.truncation_count.load(Ordering::Acquire),
             pending_check: None,
-        })
+        }
     }
 
     /// Makes the existing readers fail. Call this before a truncation, or a response that is partly sent could continue
@@ -299,14 +318,33 @@ impl OpenFile {
         true
     }
 
+    /// Passes the segment's bytes from `position` on to `read`. Returns `None` if the tail lacks any of them, or if
+    /// there are none.
+    pub(crate) fn with_tail_from<T>(
+        &self,
+        position: u64,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        let state = self.lock_state();
+        let bytes = state.tail.as_ref()?.suffix_from(position)?;
+
+        Some(read(bytes))
+    }
+
+    /// Returns the position of the batch whose base offset is `offset`, if the tail has it.
+    pub(crate) fn tail_position_of(&self, offset: Offset) -> Option<u64> {
+        self.lock_state().tail.as_ref()?.position_of(offset)
+    }
+
     /// Returns the first batch of the tail, if it has any.
     pub(crate) fn tail_start(&self) -> Option<TailBatch> {
         self.lock_state().tail.as_ref()?.first_batch()
     }
 
-    /// Returns a batch of the tail that starts at or shortly before `offset`, if `offset` was written recently.
-    pub(crate) fn recent_write_before(&self, offset: Offset) -> Option<TailBatch> {
-        self.lock_state().tail.as_ref()?.recent_write_before(offset)
+    /// Returns a batch of the tail that starts at or shortly before `offset`, if `offset` was written or read
+    /// recently.
+    pub(crate) fn landmark_before(&self, offset: Offset) -> Option<TailBatch> {
+        self.lock_state().tail.as_ref()?.landmark_before(offset)
     }
 
     /// Writes and empties the tail.
@@ -354,7 +392,8 @@ pub struct SegmentReader {
     /// The file's truncation count when the reader was created.
     truncation_count: u32,
     /// The check of the base offsets in the range that this reader was created for, if the log has left it undone.
-    pending_check: Option<Mutex<PendingCheck>>,
+    /// Boxed because readers that keep up have none.
+    pending_check: Option<Box<Mutex<PendingCheck>>>,
 }
 
 /// A check that advances as its range is read.
@@ -423,7 +462,7 @@ impl SegmentReader {
 
     /// Leaves `check` to whoever reads the range, who holds no lock and can wait for the disk.
     pub(crate) fn defer(&mut self, check: OffsetCheck) {
-        self.pending_check = Some(Mutex::new(PendingCheck::Running(check)));
+        self.pending_check = Some(Box::new(Mutex::new(PendingCheck::Running(check))));
     }
 
     /// Returns whether a deferred check has found a wrong base offset or leader epoch in this file.
@@ -496,7 +535,7 @@ impl Clone for SegmentReader {
         SegmentReader {
             file: Arc::clone(&self.file),
             truncation_count: self.truncation_count,
-            pending_check: self.pending_check.as_ref().map(copy),
+            pending_check: self.pending_check.as_deref().map(copy).map(Box::new),
         }
     }
 }

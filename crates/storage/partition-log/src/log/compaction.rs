@@ -409,7 +409,7 @@ impl Log {
         }
 
         self.refresh_txn_index_list()?;
-        self.max_timestamp_scan = None;
+        self.rare.forget_max_timestamp_scan();
         self.dir_entries_dirty = true;
         self.require_flush();
 

@@ -14,9 +14,10 @@ use crate::disk::OpenMode;
 use crate::error::DiskError;
 use crate::file_names::parse_file_name;
 use crate::pending_sync::{
-    FlushScope, PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey,
+    FlushScope, PendingLogFlush, PendingLogSync, SMALL_COMMIT_BYTES, UnsyncedWrite,
 };
 use crate::producers::SNAPSHOT;
+use crate::wal_block::WriteAheadKey;
 use crate::write_ahead::WriteAheadLog;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ impl Log {
     pub fn attach_wal(&mut self, write_ahead: Arc<WriteAheadLog>, topic_id: Uuid) {
         // Recovery may have ended the log below its checkpointed high watermark.
         write_ahead.changes().invalidate_high_watermarks();
-        self.wal = Some((write_ahead, topic_id));
+        self.wal = Some((write_ahead, topic_id.0.to_ne_bytes()));
         self.report_flush_state();
     }
 
@@ -93,10 +94,10 @@ impl Log {
     }
 
     /// Returns the key that identifies this log in the write-ahead file.
-    fn wal_key(&self, topic_id: Uuid) -> WriteAheadKey {
+    pub(super) fn wal_key(&self, topic_id: [u8; 16]) -> WriteAheadKey {
         WriteAheadKey {
             dir_name: Arc::clone(self.partition_dir.name()),
-            topic_id,
+            topic_id: Uuid(u128::from_ne_bytes(topic_id)),
         }
     }
 
@@ -110,9 +111,11 @@ impl Log {
     ///
     /// Fails if a file cannot be reopened, or if replicated batches could not be written.
     pub fn prepare_sync(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
+        let uses_journal = self.skip_journaled_bytes();
         let writes = self.take_unsynced_writes()?;
         let dirs = self.take_unsynced_dirs();
-        if writes.is_empty() && dirs.is_empty() {
+        // The caller may not know yet what the journal has made durable, and learns it from an empty ticket.
+        if writes.is_empty() && dirs.is_empty() && !uses_journal {
             return Ok(None);
         }
 
@@ -125,7 +128,9 @@ impl Log {
             key: None,
             is_low_priority: false,
             bypasses_wal: false,
+            round: None,
         };
+        self.is_bulk_writer = ticket.unsynced_bytes() > SMALL_COMMIT_BYTES;
 
         if let Some((write_ahead, topic_id)) = &self.wal {
             let key = self.wal_key(*topic_id);

@@ -85,7 +85,7 @@ impl Log {
 
         self.partition_dir = dir;
         write_ahead.changes().invalidate_high_watermarks();
-        self.wal = Some((write_ahead, topic_id));
+        self.wal = Some((write_ahead, topic_id.0.to_ne_bytes()));
         self.config = Arc::clone(&old.config);
 
         self.log_start = self.log_start.max(old.log_start);

@@ -72,14 +72,14 @@ impl Log {
         }
 
         // The record with the segment's largest timestamp may have been deleted.
-        let mut scan = match self.max_timestamp_scan.take() {
+        let mut scan = match self.rare.take_max_timestamp_scan() {
             Some(cached) if cached.log_start == self.log_start => cached,
             _ => Box::new(self.scan_from_log_start(segment_index)?),
         };
         self.scan_to_segment_end(segment_index, &mut scan)?;
 
         let max_timestamp = scan.max_timestamp;
-        self.max_timestamp_scan = Some(scan);
+        self.rare.keep_max_timestamp_scan(scan);
         Ok(max_timestamp)
     }
 

@@ -4,7 +4,7 @@ use crate::segment::MaxTimestamp;
 use types::Offset;
 
 /// Cached progress of the scan through the segment that contains the log start offset.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct MaxTimestampScan {
     pub(super) log_start: Offset,
     /// Position of the next batch to scan.

@@ -1,5 +1,6 @@
 //! The state that most logs never have. It is allocated on first use, so that an idle partition pays only for a pointer.
 
+use super::max_timestamp_scan::MaxTimestampScan;
 use super::txn_index_list::TxnIndexList;
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,6 +14,7 @@ struct Fields {
     file_clock_lag_ms: u64,
     last_overdue_roll: Option<Timestamp>,
     flushed_txn_indexes: TxnIndexList,
+    max_timestamp_scan: Option<Box<MaxTimestampScan>>,
     /// The base offsets of the segments that have a roll marker.
     roll_markers: BTreeSet<Offset>,
 }
@@ -27,6 +29,19 @@ impl RareState {
         if lag_ms > self.file_clock_lag_ms() {
             self.0.get_or_insert_default().file_clock_lag_ms = lag_ms;
         }
+    }
+
+    /// Returns the progress of the search for the largest timestamp in a segment whose first records have been deleted.
+    pub(super) fn take_max_timestamp_scan(&mut self) -> Option<Box<MaxTimestampScan>> {
+        self.0.as_mut()?.max_timestamp_scan.take()
+    }
+
+    pub(super) fn keep_max_timestamp_scan(&mut self, scan: Box<MaxTimestampScan>) {
+        self.0.get_or_insert_default().max_timestamp_scan = Some(scan);
+    }
+
+    pub(super) fn forget_max_timestamp_scan(&mut self) {
+        drop(self.take_max_timestamp_scan());
     }
 
     /// Returns when the `compaction_lag` module last rolled a segment.

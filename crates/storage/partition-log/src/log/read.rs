@@ -35,6 +35,10 @@ pub struct SegmentSlice {
     /// The approximate number of records, for statistics. It assumes that every offset is a record, and that the
     /// readable records of the segment have the same size.
     pub estimated_records: u64,
+    /// The upper bound of the read, if the range has all batches below it.
+    pub reached_offset: Option<Offset>,
+    /// Whether the range was found in memory, so that the file may not have it yet.
+    pub is_in_tail: bool,
 }
 
 /// The result of a timestamp lookup.
@@ -74,6 +78,10 @@ impl Log {
         }
 
         let upper = upper.min(self.log_end);
+        if let Some(slice) = self.slice_of_tail(from, upper, bytes_max) {
+            return Ok(slice);
+        }
+
         let mut segment_index = self.segment_index_for(from);
         loop {
             if let Some(first) = self.first_batch_in_segment(segment_index, from, upper)? {
@@ -92,6 +100,30 @@ impl Log {
                 _ => return self.empty_slice(segment_index),
             }
         }
+    }
+
+    /// Returns the batches from `from` to `upper`, if batches in memory start and end at exactly these offsets, and
+    /// `bytes_max` allows all of them. This is what a reader that keeps up asks for.
+    fn slice_of_tail(&self, from: Offset, upper: Offset, bytes_max: usize) -> Option<SegmentSlice> {
+        let active = self.segments.last()?;
+        if from < active.base || from >= upper {
+            return None;
+        }
+
+        let end = (upper < self.log_end).then_some(upper);
+        let (file, positions) = active.tail_reader(from, end)?;
+        let len = usize::try_from(positions.end - positions.start).ok()?;
+
+        (len <= bytes_max).then(|| SegmentSlice {
+            file,
+            segment_base: active.base,
+            position: positions.start,
+            len,
+            page_cache_start_position: active.page_cache_start_position(true),
+            estimated_records: (upper.0 - from.0).unsigned_abs(),
+            reached_offset: Some(upper),
+            is_in_tail: true,
+        })
     }
 
     /// Returns the first batch of a segment that reaches `from` and starts below `upper`. Fails if the segment is
@@ -172,6 +204,8 @@ impl Log {
             len,
             page_cache_start_position: segment.page_cache_start_position(is_active),
             estimated_records: estimated_records as u64,
+            reached_offset: (len == available_bytes && upper <= segment_end).then_some(upper),
+            is_in_tail: false,
         })
     }
 
@@ -253,6 +287,7 @@ impl Log {
             Some(position) => {
                 slice.len = usize::try_from(position - slice.position)
                     .expect("the batch should be in the slice");
+                slice.reached_offset = None;
             }
         }
         Ok(())
@@ -268,6 +303,8 @@ impl Log {
             len: 0,
             page_cache_start_position: 0,
             estimated_records: 0,
+            reached_offset: None,
+            is_in_tail: false,
         })
     }
 

@@ -92,7 +92,7 @@ impl Log {
         self.reconfigure(old.config);
 
         if let Some((wal, topic_id)) = old.wal {
-            self.attach_wal(wal, topic_id);
+            self.attach_wal(wal, types::Uuid(u128::from_ne_bytes(topic_id)));
         }
     }
 }

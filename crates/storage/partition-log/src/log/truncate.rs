@@ -262,7 +262,7 @@ impl Log {
         let position = self.truncation_position(segment_index, offset)?;
 
         self.truncation_count += 1;
-        self.max_timestamp_scan = None;
+        self.rare.forget_max_timestamp_scan();
         self.require_flush();
         self.truncate_segments(segment_index, position, offset)?;
 
@@ -389,6 +389,7 @@ impl Log {
         }
 
         self.log_end = first;
+        self.journaled = None;
         self.lower_synced_offsets_to(first);
         self.dir_entries_dirty = true;
         self.require_flush();
@@ -415,7 +416,7 @@ impl Log {
     /// all.
     pub(super) fn begin_restart(&mut self, offset: Offset) -> Result<(), LogError> {
         self.truncation_count += 1;
-        self.max_timestamp_scan = None;
+        self.rare.forget_max_timestamp_scan();
         self.require_flush();
 
         self.record_truncation_in_wal(Offset::ZERO, 0)?;

@@ -5,12 +5,13 @@ use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, OwnedFile, SegmentReader, 
 use crate::error::DiskError;
 use crate::partition_dir::PartitionDirPath;
 use crate::pending_sync::UnsyncedWrite;
+use std::ops::Range;
 use std::sync::Arc;
 use types::Offset;
 
 impl Segment {
     /// Returns the file that the segment has opened last. It may have been closed since.
-    pub(super) fn open_file(&self) -> Option<&Arc<OpenFile>> {
+    pub(crate) fn open_file(&self) -> Option<&Arc<OpenFile>> {
         self.file.as_ref().map(|file| &file.0)
     }
 
@@ -46,6 +47,18 @@ impl Segment {
             Some(reader) => Ok(reader),
             None => self.reopen(disk, dir),
         }
+    }
+
+    /// Returns a reader and the positions of the batches from base offset `from` up to base offset `end`, or to the end
+    /// of the segment, if they are in memory.
+    pub(crate) fn tail_reader(
+        &self,
+        from: Offset,
+        end: Option<Offset>,
+    ) -> Option<(SegmentReader, Range<u64>)> {
+        self.check_no_write_failed().ok()?;
+
+        self.open_file()?.new_tail_reader(from, end, self.size)
     }
 
     fn reopen(
@@ -122,9 +135,20 @@ impl Segment {
     /// Returns the position of a batch in memory that starts at or shortly before `offset`, if `offset` was written
     /// recently. A search from there needs no index.
     pub(super) fn recent_position_before(&self, offset: Offset) -> Option<u64> {
-        let write = self.open_file()?.recent_write_before(offset)?;
+        Some(self.open_file()?.landmark_before(offset)?.position)
+    }
 
-        Some(write.position)
+    /// Passes the bytes from `position` to the end of the segment to `read`, if there are any and all are in memory.
+    pub(crate) fn with_bytes_from<T>(
+        &self,
+        position: u64,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> Option<T> {
+        self.open_file()?.with_tail_from(position, |bytes| {
+            // A file that is being closed keeps its tail, but later batches bypass it.
+            let is_complete = position + bytes.len() as u64 == self.size;
+            is_complete.then(|| read(bytes))
+        })?
     }
 
     /// Reads into `buf` at `position`, from memory if possible. Returns fewer bytes only at the end of the segment.
@@ -209,6 +233,14 @@ impl Segment {
             Some(failure) => Err(failure.as_ref().clone()),
             None => Ok(()),
         }
+    }
+
+    /// Records that the bytes below `position` are durable without a ticket.
+    pub(crate) fn on_durable_up_to(&mut self, position: u64) {
+        self.first_dirty_position = self
+            .first_dirty_position
+            .map(|dirty| dirty.max(position))
+            .filter(|dirty| *dirty < self.size);
     }
 
     /// Returns whether the segment has data, all of which has already been included in a `PendingLogSync`.

@@ -1,12 +1,11 @@
 //! Decides which commits are too large to be worth writing to the write-ahead file as well as to their segment.
 
 use super::WriteAheadLog;
-use crate::pending_sync::WriteAheadKey;
+use crate::pending_sync::SMALL_COMMIT_BYTES;
+use crate::wal_block::WriteAheadKey;
 
-/// A log's commit of at most this many bytes is always cheaper to write twice than to sync in its segment.
-const SMALL_COMMIT_BYTES: u64 = 32 << 10;
-/// A larger commit uses the file only if a region holds this many such commits per log. Freeing the region syncs each
-/// segment once, so with fewer commits the file would save few syncs.
+/// A commit above [`SMALL_COMMIT_BYTES`] uses the file only if a region holds this many such commits per log. Freeing
+/// the region syncs each segment once, so with fewer commits the file would save few syncs.
 const MIN_COMMITS_PER_REGION: u64 = 4;
 
 impl WriteAheadLog {

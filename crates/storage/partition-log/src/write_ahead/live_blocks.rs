@@ -9,10 +9,10 @@
 //! - A generation (the blocks of one region) with fewer blocks than the next generation recorded for it.
 //! - Blocks in a file that has no valid copy of the control record.
 
-use super::block::{self, BlockHeader, HEADER_BYTES, RecordOperation, WalControlRecord};
 use super::reader::WalReader;
 use super::{ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION};
 use crate::error::{DiskError, LogError};
+use crate::wal_block::{self, BlockHeader, HEADER_BYTES, RecordOperation, WalControlRecord};
 use std::ops::Range;
 use std::path::Path;
 
@@ -172,7 +172,7 @@ fn scan_region(
 
 /// Returns the number of blocks in the previous generation, if `block` records it.
 fn parse_prev_block_count(block: &[u8]) -> Option<u64> {
-    let records = block::parse_records(&block[HEADER_BYTES..])?;
+    let records = wal_block::parse_records(&block[HEADER_BYTES..])?;
     let first = records.first()?;
 
     (first.change == RecordOperation::PrevBlockCount).then_some(first.position)

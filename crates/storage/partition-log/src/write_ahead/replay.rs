@@ -8,7 +8,6 @@
 //! The file is replayed in windows of consecutive blocks, and only one window is in memory at a time. A truncation
 //! also discards the writes of earlier windows, so a first pass collects all truncations.
 
-use super::block::{self, BlockHeader, HEADER_BYTES, Record, RecordOperation};
 use super::live_blocks::{LiveBlocks, corruption_error, find_live_blocks};
 use super::reader::WalReader;
 use super::restore::{RestoreCursor, RestoreOutcome, RestoreTarget, Write};
@@ -18,6 +17,7 @@ use crate::error::{DiskError, LogError};
 use crate::file_names::parse_file_name;
 use crate::partition_dir::PartitionDirPath;
 use crate::topic_id::{PartitionDirOwner, read_owner_allowing_corruption};
+use crate::wal_block::{self, BlockHeader, HEADER_BYTES, Record, RecordOperation};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Range;
@@ -259,7 +259,7 @@ impl Replay<'_> {
                 return Err(corruption_error(&path, block.start, reason));
             }
 
-            match block::parse_records(&contents[HEADER_BYTES..]) {
+            match wal_block::parse_records(&contents[HEADER_BYTES..]) {
                 Some(parsed) => records.extend(parsed),
                 None if self.verify => {
                     let reason = "a block has a valid checksum but cannot be parsed";

@@ -4,7 +4,6 @@
 //! therefore proceeds in steps while commits go to the other region. It is spread over [`RETIREMENT_DURATION`], but
 //! ends earlier if the other region fills quickly.
 
-use super::block::CONTROL_SLOT_POSITIONS;
 use super::{
     CoveredSegment, Retirement, SegmentId, WRITE_BACK_CHUNK_BYTES, WalFileRegion, WriteAheadLog,
     write_back,
@@ -12,8 +11,9 @@ use super::{
 use crate::bulk_sync::{BulkSync, sync_dir_if_exists};
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::DiskError;
+use crate::wal_block::CONTROL_SLOT_POSITIONS;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use types::{MonotonicTime, Offset};
 
@@ -162,7 +162,11 @@ impl WriteAheadLog {
         end: Offset,
         pause: &dyn Fn(Duration) -> bool,
     ) -> Result<bool, DiskError> {
-        self.check_not_failed()?;
+        // A ticket can have overtaken entries of these segments, which must not be written after this check.
+        self.run_unless_failed(|this, _| {
+            this.journal.end_series();
+            Ok(())
+        })?;
 
         let Some(generation) = self.newest_generation_with(dir_name, end) else {
             return Ok(true);
@@ -275,6 +279,7 @@ impl WriteAheadLog {
             };
 
             inner.buffer = Vec::new();
+            this.journal.release_spare_buffers();
             inner.retiring_region = Some(full);
             this.is_retiring.store(true, Ordering::Relaxed);
 
@@ -321,7 +326,7 @@ impl WriteAheadLog {
         let due = &retirement.segments[retirement.synced_count..due_count];
         // A sync covers only what is in the file, and a tail can hold batches that are not written yet.
         for (_, segment) in due {
-            if let Some(file) = segment.file.upgrade() {
+            for file in segment.files.iter().filter_map(Weak::upgrade) {
                 file.write_tail()?;
             }
         }

@@ -10,13 +10,11 @@ use crate::request::item_limit::check_partition_counts;
 use crate::request::session::Session;
 use network::Reply;
 use protocol::messages::fetch_request::FetchRequest;
-use replication::FetchMode;
 use std::sync::Arc;
 use telemetry::RequestKind;
 
 mod attempt;
 mod plan;
-mod read_ahead;
 mod response;
 mod tiered;
 mod wait;
@@ -44,12 +42,6 @@ pub(crate) fn handle(
     let partition_counts = request.topics.iter().map(|topic| topic.partitions.len());
     if let Err(reason) = check_partition_counts(&broker.context.metrics.limits, partition_counts) {
         return Reply::Close(reason.into());
-    }
-
-    if let Some(follower) = follower
-        && plan::mode_of(request, caller.version()) == Some(FetchMode::CONTINUATION)
-    {
-        return read_ahead::handle_continuation(broker, caller, connection, follower, request);
     }
 
     read_or_wait(broker, caller, connection, request)

@@ -28,7 +28,9 @@ use commit_wait::{CommitWait, PendingAck};
 use network::Reply;
 use node_context::NodeContext;
 use partition::ReplicaManager;
-use partition::partition::{AppendOutcome, Partition};
+use partition::partition::{
+    Acknowledgement, AppendOutcome, CommitGroup, CommitSignal, Partition, WakeupSignal,
+};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
     NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
@@ -39,7 +41,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
 use telemetry::RequestPhase;
-use types::{ApiError, ErrorCode, Offset};
+use types::{ApiError, ErrorCode, Offset, Timestamp, Uuid};
 
 /// The first version that allows zstd batches (KIP-110).
 const ZSTD_MIN_VERSION: i16 = 7;
@@ -131,11 +133,17 @@ fn resolve_targets<'r>(
         let topic_check = check_acks(request.acks)
             .and_then(|()| authorize_topic(&manager.context, caller, topic));
 
+        let topic_id = find_topic_id(&manager.context, caller, topic);
+
         topic.partition_data.iter().map(move |data| {
             topic_check.clone()?;
 
+            // Its batch is validated before the partition is locked.
+            let partition = find_partition(manager, caller, (topic, topic_id), data.index)?;
+            partition.prefetch();
+
             Ok(ProduceTarget {
-                partition: find_partition(manager, caller, topic, data.index)?,
+                partition,
                 new_transaction: None,
                 unverified_txn: None,
                 schema_error: None,
@@ -153,11 +161,21 @@ fn append_all(
 ) -> Reply {
     let manager = &broker.replica_manager;
     let context = &manager.context;
-    let mut results = AppendResults::default();
-
-    // All batches of the request share one decompression limit. A request can carry a thousand batches, and the event
-    // loop is blocked until all of them are handled.
-    let mut decompressed_left = MAX_DECOMPRESSED_BATCH_BYTES;
+    let batch_count = request
+        .topic_data
+        .iter()
+        .map(|topic| topic.partition_data.len())
+        .sum();
+    let mut results = AppendResults {
+        batch_count,
+        ..AppendResults::default()
+    };
+    let mut shared = SharedByBatches {
+        now: context.clock.wall_time(),
+        decompressed_left: MAX_DECOMPRESSED_BATCH_BYTES,
+        signal: CommitSignal::new(&context.clock, batch_count),
+        group: CommitGroup::default(),
+    };
 
     for topic in &request.topic_data {
         if topic.partition_data.is_empty() {
@@ -167,15 +185,8 @@ fn append_all(
         results.start_topic(topic);
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
             let appended = target.and_then(|target| {
-                append(
-                    broker,
-                    caller,
-                    request,
-                    data,
-                    target,
-                    &mut decompressed_left,
-                )
-                .inspect_err(|error| count_rejected(manager, caller, topic, data.index, error))
+                append(broker, caller, request, data, target, &mut shared)
+                    .inspect_err(|error| count_rejected(manager, caller, topic, data.index, error))
             });
 
             match appended {
@@ -188,20 +199,33 @@ fn append_all(
         }
     }
 
+    drop(shared.group);
+
     if results.last_error.is_some() && caller.version() >= CURRENT_LEADER_MIN_VERSION {
         results.response.node_endpoints = leader_endpoints(context, caller, &results.response);
     }
 
     match results.buffered_partition {
         Some(partition) => respond_when_written(caller, results.response, partition),
-        None => respond(manager, caller, request, results),
+        None => respond(manager, caller, request, results, shared.signal.finish()),
     }
+}
+
+/// What the batches of one request have in common while they are appended.
+struct SharedByBatches<'c> {
+    now: Timestamp,
+    /// The bytes that validation may still decompress. A request can carry a thousand batches, and the event loop is
+    /// blocked until all of them are handled.
+    decompressed_left: usize,
+    signal: CommitSignal<'c>,
+    group: CommitGroup,
 }
 
 /// The response to a Produce request, and what it must wait for.
 #[derive(Default)]
 struct AppendResults<'r> {
     response: ProduceResponse<'r>,
+    batch_count: usize,
     /// The batches of an acks=all request that are not committed yet.
     pending_acks: Vec<PendingAck>,
     /// The partition that has buffered the batch of an acks=1 request, but has not written it yet.
@@ -232,6 +256,8 @@ impl<'r> AppendResults<'r> {
         } else if acks == ACKS_ALL
             && let Some(required_offset) = outcome.required_offset
         {
+            self.pending_acks
+                .reserve_exact(self.batch_count - self.pending_acks.len());
             self.pending_acks.push(PendingAck {
                 partition: batch.partition,
                 required_offset,
@@ -321,6 +347,7 @@ fn respond(
     caller: &Caller,
     request: &ProduceRequest<'_>,
     results: AppendResults<'_>,
+    signal: Option<Arc<WakeupSignal>>,
 ) -> Reply {
     if request.acks == 0 {
         // The only way to report an error to an acks=0 producer is to close the connection, which makes it refresh its
@@ -331,13 +358,13 @@ fn respond(
         };
     }
 
-    if results.pending_acks.is_empty() {
+    let Some(signal) = signal else {
         return caller.reply_now(&results.response);
-    }
+    };
 
     let now = manager.context.clock.monotonic();
     let deadline = now.plus_millis(i64::from(request.timeout_ms));
-    let mut wait = CommitWait::start(caller, results.pending_acks, &manager.context.clock, now);
+    let mut wait = CommitWait::start(caller, results.pending_acks, signal, now);
 
     let manager = Arc::clone(manager);
     let mut response = results.response.into_owned();
@@ -420,15 +447,37 @@ fn authorize_topic(
     }
 }
 
+/// Returns the topic's ID, or `None` if the request names a topic that does not exist.
+fn find_topic_id(
+    context: &NodeContext,
+    caller: &Caller,
+    topic: &TopicProduceData<'_>,
+) -> Option<Uuid> {
+    if caller.version() >= TOPIC_IDS_MIN_VERSION {
+        return Some(topic.topic_id);
+    }
+
+    Some(
+        context
+            .quorum
+            .borrow_image()
+            .topics()
+            .by_name(&topic.name)?
+            .id(),
+    )
+}
+
 /// Returns the partition, if this node hosts it and the caller may write to its kind of topic.
 fn find_partition(
     manager: &ReplicaManager,
     caller: &Caller,
-    topic: &TopicProduceData<'_>,
+    (topic, topic_id): (&TopicProduceData<'_>, Option<Uuid>),
     index: i32,
 ) -> Result<Arc<Partition>, ProduceError> {
     let context = &manager.context;
-    let lookup = if caller.version() >= TOPIC_IDS_MIN_VERSION {
+    let lookup = if let Some(hosted) = topic_id.and_then(|id| manager.partitions.get(id, index)) {
+        Ok(hosted)
+    } else if caller.version() >= TOPIC_IDS_MIN_VERSION {
         manager.partition_by_id(topic.topic_id, index)
     } else {
         manager.partition_by_name(&topic.name, index)
@@ -462,14 +511,14 @@ struct AppendedBatch {
     append_outcome: AppendOutcome,
 }
 
-/// Validates one batch and appends it. Subtracts the bytes that validation decompresses from `decompressed_left`.
+/// Validates one batch and appends it.
 fn append(
     broker: &Broker,
     caller: &Caller,
     request: &ProduceRequest<'_>,
     data: &PartitionProduceData<'_>,
     target: ProduceTarget,
-    decompressed_left: &mut usize,
+    shared: &mut SharedByBatches<'_>,
 ) -> Result<AppendedBatch, ProduceError> {
     assert!(
         target.unverified_txn.is_none(),
@@ -483,8 +532,8 @@ fn append(
     let partition = target.partition;
     let bytes = batch_bytes(data)?;
     let mut policy = BatchValidationConfig {
-        max_decompressed_batch_bytes: *decompressed_left,
-        ..partition.produce_policy(context.clock.wall_time())
+        max_decompressed_batch_bytes: shared.decompressed_left,
+        ..partition.produce_policy(shared.now)
     };
     if policy.timestamp_type == record::TimestampType::LogAppendTime {
         policy.now = context.cluster_time().stamp;
@@ -493,7 +542,9 @@ fn append(
 
     let mut scratch = caller.validation_buffers();
     let validated = record::validate(bytes, &policy, &mut scratch);
-    *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_byte_count());
+    shared.decompressed_left = shared
+        .decompressed_left
+        .saturating_sub(scratch.take_decompressed_byte_count());
     let batch = validated.map_err(|rejection| validation_error(rejection, bytes, &partition))?;
 
     let may_follow_refusal =
@@ -508,11 +559,16 @@ fn append(
     let should_buffer = request.acks == 1
         && has_single_batch(request)
         && caller.expects_same_partition_next(&partition);
-    let appended = if should_buffer {
-        partition.append_buffered(&batch, target.new_transaction, policy.now)
+    let acknowledgement = if request.acks == ACKS_ALL {
+        Acknowledgement::Committed(Some(&mut shared.signal))
+    } else if should_buffer {
+        Acknowledgement::WrittenLater
     } else {
-        partition.append_produced(&batch, request.acks, target.new_transaction, policy.now)
+        Acknowledgement::Written
     };
+    let new = target.new_transaction;
+    let appended =
+        partition.append_produced(&batch, acknowledgement, new, policy.now, &mut shared.group);
 
     match appended {
         Ok(append_outcome) => {
@@ -595,7 +651,7 @@ fn count_rejected(
     }
 
     manager.context.metrics.failed_produces.add(1);
-    if let Ok(partition) = find_partition(manager, caller, topic, index) {
+    if let Ok(partition) = find_partition(manager, caller, (topic, None), index) {
         partition.topic_traffic_stats.failed_produces.add(1);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest};
-use replication::{FetchMode, FollowerIdentity};
+use replication::FollowerIdentity;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use types::{ApiError, BrokerEpoch, Clock, SeededRng, Uuid};
 
@@ -42,13 +42,7 @@ impl LeaderFollowerFixture {
     }
 
     fn produce_with_signal(&self, signal: WakeupSignal) {
-        let bytes = sample_batch();
-        let written = self.partition.append_produced(
-            &ValidBatch::from_internal_batch(&bytes).unwrap(),
-            -1,
-            None,
-            Timestamp(0),
-        );
+        let written = produce(&self.partition, Acknowledgement::CommittedLater);
         let awaited = written
             .unwrap()
             .required_offset
@@ -86,7 +80,6 @@ impl LeaderFollowerFixture {
                 identity,
                 time,
                 log_start: Offset::ZERO,
-                mode: FetchMode::STANDARD,
             }),
             leader_only: true,
         })

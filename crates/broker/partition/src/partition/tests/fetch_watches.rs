@@ -1,12 +1,18 @@
-//! Tests of how a partition reports changes to the fetches that skip it, and of pipelined follower fetches.
+//! Tests of how a partition reports changes to the fetches that skip it.
 
 use super::*;
 use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest, ReadWatch};
 use metadata::MetadataImage;
-use replication::{FetchMode, FetchPurpose, FollowerIdentity, ReadAheadStep, ReadPosition};
+use replication::FollowerIdentity;
 use types::BrokerEpoch;
 
 const TOKEN: usize = 7;
+
+#[derive(PartialEq)]
+enum Reader {
+    Consumer,
+    Follower,
+}
 
 /// A leader whose only follower is in sync, and a fetch session's signal.
 struct Fixture {
@@ -42,13 +48,7 @@ impl Fixture {
         drain_commits(&self.disk, &self.committer, &[]);
     }
 
-    /// Reads as the follower, or as a consumer if there is no `mode`.
-    fn read(
-        &self,
-        offset: i64,
-        mode: Option<FetchMode>,
-        signal: Option<&Arc<WakeupSignal>>,
-    ) -> ReadOutcome {
+    fn read(&self, offset: i64, reader: Reader, signal: Option<&Arc<WakeupSignal>>) -> ReadOutcome {
         let identity = FollowerIdentity {
             node: NodeId(2),
             broker_epoch: BrokerEpoch(1),
@@ -58,14 +58,16 @@ impl Fixture {
             offset: Offset(offset),
             bytes_max: 1 << 20,
             min_one_batch: true,
-            isolation: mode.map_or(Isolation::ReadUncommitted, |_| Isolation::LogEnd),
+            isolation: match reader {
+                Reader::Consumer => Isolation::ReadUncommitted,
+                Reader::Follower => Isolation::LogEnd,
+            },
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
-            follower: mode.map(|mode| FollowerFetch {
+            follower: (reader == Reader::Follower).then_some(FollowerFetch {
                 identity,
                 time,
                 log_start,
-                mode,
             }),
             leader_only: true,
         };
@@ -86,37 +88,44 @@ impl Fixture {
 }
 
 #[test]
-fn pipelined_fetch_commits_nothing_until_it_is_acknowledged() {
+fn idle_partition_reports_an_append_to_a_consumer_once() {
     let leader = Fixture::new();
-    leader.append_and_sync();
-
-    let pipelined = FetchMode {
-        purpose: FetchPurpose::RecordsOnly,
-        read_ahead: None,
-    };
-    for mode in [pipelined, FetchMode::CONTINUATION] {
-        assert_eq!(leader.read(1, Some(mode), None).high_watermark, Offset(0));
-    }
-
-    assert_eq!(
+    assert!(
         leader
-            .read(1, Some(FetchMode::ACKNOWLEDGEMENT), None)
-            .high_watermark,
-        Offset(1)
+            .read(0, Reader::Consumer, Some(&leader.signal))
+            .is_idle
+    );
+    for _ in 0..2 {
+        produce(&leader.partition, Acknowledgement::Written).unwrap();
+    }
+    assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
+    assert!(
+        !leader
+            .read(0, Reader::Consumer, Some(&leader.signal))
+            .is_idle,
+        "the fetch must wait for the sync"
     );
 }
 
 #[test]
-fn idle_partition_reports_an_append_to_a_consumer_once() {
+fn consumer_that_has_drained_a_partition_is_told_of_the_next_commit() {
     let leader = Fixture::new();
-    assert!(leader.read(0, None, Some(&leader.signal)).is_idle);
-    leader.append();
-    leader.append();
-    assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
+    let commit = |end| {
+        leader.append();
+        assert!(run_group_commit(&leader.disk, &leader.committer));
+        leader.read(end, Reader::Follower, None);
+    };
+    commit(1);
+
     assert!(
-        !leader.read(0, None, Some(&leader.signal)).is_idle,
-        "the fetch must wait for the sync"
+        leader
+            .read(0, Reader::Consumer, Some(&leader.signal))
+            .is_drained
     );
+    assert!(leader.signal.take_changed_tokens().is_empty());
+
+    commit(2);
+    assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
 }
 
 #[test]
@@ -124,7 +133,7 @@ fn follower_of_idle_partition_stays_in_the_isr_while_its_session_fetches() {
     let leader = Fixture::new();
     assert!(
         leader
-            .read(0, Some(FetchMode::STANDARD), Some(&leader.signal))
+            .read(0, Reader::Follower, Some(&leader.signal))
             .is_idle
     );
     leader
@@ -151,17 +160,17 @@ fn delayed_fetch_from_a_closed_connection_makes_the_session_read_again() {
     leader.append_and_sync();
     assert!(
         leader
-            .read(1, Some(FetchMode::STANDARD), Some(&leader.signal))
+            .read(1, Reader::Follower, Some(&leader.signal))
             .is_idle
     );
-    leader.read(0, Some(FetchMode::STANDARD), None);
+    leader.read(0, Reader::Follower, None);
     assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
 }
 
 #[test]
 fn fetch_from_before_a_followers_restart_does_not_wake_itself() {
     let leader = Fixture::new();
-    leader.read(0, Some(FetchMode::STANDARD), Some(&leader.signal));
+    leader.read(0, Reader::Follower, Some(&leader.signal));
     // The restarted follower has a record that this leader has since rolled back.
     let restarted = FollowerIdentity {
         node: NodeId(2),
@@ -172,7 +181,7 @@ fn fetch_from_before_a_followers_restart_does_not_wake_itself() {
         .lock()
         .replica
         .on_follower_fetch(MonotonicTime(0), restarted, Offset(1));
-    leader.read(0, Some(FetchMode::STANDARD), Some(&leader.signal));
+    leader.read(0, Reader::Follower, Some(&leader.signal));
     assert!(leader.signal.take_changed_tokens().is_empty());
 }
 
@@ -181,56 +190,8 @@ fn finished_fetches_leave_no_waiters_behind() {
     let leader = Fixture::new();
     for _ in 0..10 {
         let signal = Arc::default();
-        leader.read(0, None, Some(&signal));
+        leader.read(0, Reader::Consumer, Some(&signal));
         signal.close();
     }
     assert_eq!(leader.partition.lock().event_waiters.len(), 1);
-}
-
-#[test]
-fn continuation_starts_where_the_follower_ends_even_after_an_offset_gap() {
-    let append_as_follower = |fixture: &Fixture, bytes: &[u8]| {
-        let partition = &fixture.partition;
-        partition
-            .append_as_follower(
-                LeaderEpoch(2),
-                bytes,
-                Offset::ZERO,
-                Offset::ZERO,
-                Timestamp(0),
-            )
-            .unwrap();
-    };
-    let batch_at = |offset: i64| {
-        let mut batch = sample_batch();
-        batch[..8].copy_from_slice(&offset.to_be_bytes());
-        batch[12..16].copy_from_slice(&2_i32.to_be_bytes());
-        batch
-    };
-    let first = FetchMode {
-        purpose: FetchPurpose::RecordsOnly,
-        read_ahead: Some(ReadAheadStep::First),
-    };
-
-    for offsets in [&[0, 1, 2][..], &[0, 1, 5], &[0, 4, 5], &[3]] {
-        let [leader, follower] = [Fixture::new(), Fixture::new()];
-        for replica in [&leader, &follower] {
-            elect_leader(&replica.partition, 2, 2, (2, 2));
-        }
-
-        for offset in offsets {
-            append_as_follower(&leader, &batch_at(*offset));
-        }
-        elect_leader(&leader.partition, 1, 3, (2, 2));
-
-        let read = leader.read(0, Some(first), None);
-        let sent = leader.partition.lock().log.read_slice(&read.slice.unwrap());
-        append_as_follower(&follower, &sent.unwrap());
-
-        let expected = ReadPosition {
-            offset: follower.partition.log_end(),
-            last_epoch: LeaderEpoch(2),
-        };
-        assert_eq!(read.end, Some(expected), "{offsets:?}");
-    }
 }

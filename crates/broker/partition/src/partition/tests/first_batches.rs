@@ -34,7 +34,7 @@ fn send(partition: &Arc<Partition>, base_sequence: i32) -> Result<i64, ErrorCode
     let bytes = builder.build();
     let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
 
-    match partition.append_produced(&batch, -1, None, Timestamp(0)) {
+    match partition.append_and_commit(&batch, Timestamp(0)) {
         Ok(outcome) => Ok(outcome.append_info.first_offset.0),
         Err(error) => Err(error.code),
     }

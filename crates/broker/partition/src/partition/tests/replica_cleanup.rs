@@ -11,7 +11,7 @@ use partition_log::{
     OffsetCheckpoint,
 };
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
-use replication::{FetchMode, FollowerIdentity, LeaderCompactionState};
+use replication::{FollowerIdentity, LeaderCompactionState};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl Fixture {
                 .append_as_follower(epoch, &builder.build(), end, Offset::ZERO, Timestamp(0))
                 .unwrap();
             self.partition
-                .watch_for_sync(&Arc::default(), &mut CommitGroup::default());
+                .watch_for_sync(end, &Arc::default(), &mut CommitGroup::default());
         }
         run_group_commit(&self.disk, &self.committer);
         self.partition.lock().log.roll().unwrap();
@@ -218,7 +218,6 @@ impl Fixture {
                 identity,
                 time: MonotonicTime(0),
                 log_start: Offset::ZERO,
-                mode: FetchMode::STANDARD,
             }),
             leader_only: true,
         };

@@ -99,7 +99,8 @@ impl WakeupSignal {
 
     /// Returns and clears the tokens of the watched partitions that have changed, in ascending order.
     pub fn take_changed_tokens(&self) -> Vec<usize> {
-        let mut tokens = std::mem::take(&mut *self.changed_tokens.lock());
+        // The list keeps its capacity, so that the partitions do not grow it again for each fetch.
+        let mut tokens = Vec::from_iter(self.changed_tokens.lock().drain(..));
         tokens.sort_unstable();
         tokens
     }
@@ -149,7 +150,8 @@ impl WakeupSignal {
         self.last_sync.fetch_max(now.0, Ordering::Relaxed);
     }
 
-    pub(super) fn last_fetch(&self) -> MonotonicTime {
+    /// Returns the latest time that was passed to [`WakeupSignal::record_follower_fetch`].
+    pub fn last_fetch(&self) -> MonotonicTime {
         MonotonicTime(self.last_fetch.load(Ordering::Relaxed))
     }
 }

@@ -59,15 +59,15 @@ async fn new_and_idle_partitions_replicate_during_a_long_fetch_wait() {
     }
 }
 
-/// With `replica.fetch.max.bytes=1`, each response with records makes the follower pipeline its next fetch.
+/// With `replica.fetch.max.bytes=1`, each response and each range of a stream has one batch.
 #[tokio::test]
-async fn pipelining_followers_acknowledge_while_the_number_of_fetchers_changes() {
+async fn followers_acknowledge_while_the_number_of_fetchers_changes() {
     let configs = [
         LONG_FETCH_WAIT[0],
         LONG_FETCH_WAIT[1],
         ("replica.fetch.max.bytes", "1"),
     ];
-    let cluster = Cluster::start_with("pipelined", 3, 3, &configs);
+    let cluster = Cluster::start_with("fetcher-count", 3, 3, &configs);
     cluster.wait_ready().await;
     let client = crate::cluster::connect_client(&cluster).await;
     let producer = Producer::new(client.clone(), ProducerOptions::default())

@@ -68,6 +68,7 @@ impl GroupCommitMember for BusyLog {
             key: None,
             is_low_priority: false,
             bypasses_wal: false,
+            round: None,
         }))
     }
     fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {

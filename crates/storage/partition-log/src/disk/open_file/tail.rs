@@ -12,8 +12,8 @@ use super::OpenFile;
 use crate::disk::DiskFile;
 use crate::error::DiskError;
 use crate::partition_dir::PartitionDirPath;
-use record::BatchHeader;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::Offset;
@@ -29,6 +29,8 @@ const MIN_TAIL_BYTES: usize = 2 << 10;
 const LISTED_FILE_BYTES: usize = 512;
 /// The number of writes whose positions a tail remembers. A reader that keeps up is rarely further behind.
 const RECENT_WRITES: usize = 8;
+/// The size of a batch's base offset and length, which that length does not include.
+const BATCH_PREFIX_BYTES: usize = 12;
 
 /// Limits the memory of a log directory's tails, and writes and expires their batches.
 #[derive(Debug)]
@@ -121,6 +123,14 @@ pub(crate) struct TailBatch {
     pub(crate) base_offset: Offset,
 }
 
+impl TailBatch {
+    /// Stands for no batch, because no search goes that far.
+    const NONE: Self = Self {
+        position: u64::MAX,
+        base_offset: Offset(i64::MAX),
+    };
+}
+
 /// The unwritten batches of a tail, which can be written without holding the tail's lock.
 pub(super) struct TailWrite {
     file: Arc<dyn DiskFile>,
@@ -157,8 +167,11 @@ pub(super) struct Tail {
     claimed_bytes: usize,
     /// The length of the prefix that the next expiration may drop.
     expiring_bytes: usize,
-    /// The first batch of each of the latest writes, newest first. Some may have been dropped from `bytes`.
-    recent_writes: [Option<TailBatch>; RECENT_WRITES],
+    /// The first batch of each of the latest writes, and then the start and end of the latest read. Searches start at
+    /// these. Some may have been dropped from `bytes`.
+    landmarks: [TailBatch; RECENT_WRITES + 2],
+    /// The landmark that the next write replaces.
+    next_write: usize,
 }
 
 impl Tail {
@@ -190,7 +203,8 @@ impl Tail {
             unwritten_len: 0,
             claimed_bytes: capacity,
             expiring_bytes: 0,
-            recent_writes: [None; RECENT_WRITES],
+            landmarks: [TailBatch::NONE; _],
+            next_write: 0,
         })
     }
 
@@ -223,9 +237,10 @@ impl Tail {
             bytes.extend_from_slice(part);
         }
 
-        // The newest write comes first, and displaces the oldest.
-        self.recent_writes.rotate_right(1);
-        self.recent_writes[0] = self.batch_at(self.bytes.len() - len);
+        self.landmarks[self.next_write] = self
+            .batch_at(self.bytes.len() - len)
+            .unwrap_or(TailBatch::NONE);
+        self.next_write = (self.next_write + 1) % RECENT_WRITES;
 
         self.unwritten_len += len;
         self.cache.unwritten_bytes.fetch_add(len, Ordering::Relaxed);
@@ -308,7 +323,7 @@ impl Tail {
             return false;
         }
 
-        // Drop half if possible, so that the rest is not moved again for every batch.
+        // Drop at least half if possible, so that the rest is not moved again for every batch.
         let boundary = self.batch_boundary_from(excess_bytes.max(self.bytes.len() / 2));
         self.drop_prefix(boundary.min(self.written_len()));
         true
@@ -320,11 +335,20 @@ impl Tail {
         }
     }
 
-    /// Returns the length of the shortest prefix of whole batches that has at least `len` bytes.
+    /// Returns the length of a prefix of whole batches that has at least `len` bytes, and no more than a reader that
+    /// keeps up has passed.
     fn batch_boundary_from(&self, len: usize) -> usize {
+        let landmarks = self
+            .landmarks
+            .iter()
+            .filter_map(|batch| self.index_of(batch.position));
+        if let Some(boundary) = landmarks.filter(|index| *index >= len).min() {
+            return boundary;
+        }
+
         let mut boundary = 0;
         while boundary < len {
-            boundary += self.header_at(boundary).size;
+            boundary += self.batch_len_at(boundary);
         }
 
         let held = self.bytes.len();
@@ -335,8 +359,20 @@ impl Tail {
         boundary
     }
 
-    fn header_at(&self, index: usize) -> BatchHeader {
-        BatchHeader::parse(&self.bytes[index..]).expect("a tail should hold only valid batches")
+    fn batch_len_at(&self, index: usize) -> usize {
+        let prefix = &self.bytes[index..index + BATCH_PREFIX_BYTES];
+        let len = prefix
+            .last_chunk()
+            .expect("a prefix should end with the length");
+
+        BATCH_PREFIX_BYTES + u32::from_be_bytes(*len) as usize
+    }
+
+    /// Returns the index of the file position `position`, if the tail has it or ends there.
+    fn index_of(&self, position: u64) -> Option<usize> {
+        let index = usize::try_from(position.checked_sub(self.start)?).ok()?;
+
+        (index <= self.bytes.len()).then_some(index)
     }
 
     fn drop_prefix(&mut self, len: usize) {
@@ -360,7 +396,7 @@ impl Tail {
         self.drop_prefix(self.bytes.len());
 
         // After a truncation, other batches get the same positions.
-        self.recent_writes = [None; RECENT_WRITES];
+        self.landmarks = [TailBatch::NONE; _];
     }
 
     /// Drops the written batches that were already present at the previous call. Returns whether any are left.
@@ -384,12 +420,60 @@ impl Tail {
         self.batch_at(0)
     }
 
-    /// Returns the first batch of the latest write that starts at or before `offset`, if the tail still knows it.
-    pub(super) fn recent_write_before(&self, offset: Offset) -> Option<TailBatch> {
-        let mut writes = self.recent_writes.iter().flatten();
-        let write = writes.find(|write| write.base_offset <= offset)?;
+    /// Returns the last landmark that is at or before `offset`, if the tail still has its batch.
+    pub(super) fn landmark_before(&self, offset: Offset) -> Option<TailBatch> {
+        let landmarks = self
+            .landmarks
+            .iter()
+            .filter(|batch| batch.base_offset <= offset);
+        let last = landmarks.max_by_key(|batch| batch.position)?;
 
-        (write.position >= self.start).then_some(*write)
+        (self.index_of(last.position)? < self.bytes.len()).then_some(*last)
+    }
+
+    /// Returns the position of the batch whose base offset is `offset`, if the tail has it.
+    pub(super) fn position_of(&self, offset: Offset) -> Option<u64> {
+        let mut batch = self
+            .landmark_before(offset)
+            .or_else(|| self.first_batch())?;
+
+        while batch.base_offset < offset {
+            let index = self.index_of(batch.position)?;
+            batch = self.batch_at(index + self.batch_len_at(index))?;
+        }
+        (batch.base_offset == offset).then_some(batch.position)
+    }
+
+    /// Returns the positions of the batches from base offset `from` up to base offset `end`, or up to position `size`.
+    /// Returns `None` unless the tail has all of them.
+    pub(super) fn locate_read(
+        &mut self,
+        from: Offset,
+        end: Option<Offset>,
+        size: u64,
+    ) -> Option<Range<u64>> {
+        let start = self.position_of(from)?;
+        self.landmarks[RECENT_WRITES] = TailBatch {
+            position: start,
+            base_offset: from,
+        };
+
+        let Some(base_offset) = end else {
+            self.index_of(size)?;
+            return Some(start..size);
+        };
+
+        let position = self.position_of(base_offset)?;
+        self.landmarks[RECENT_WRITES + 1] = TailBatch {
+            position,
+            base_offset,
+        };
+        Some(start..position)
+    }
+
+    /// Returns the bytes from the file position `position` on, if there are any and the tail has all of them.
+    pub(super) fn suffix_from(&self, position: u64) -> Option<&[u8]> {
+        Some(&self.bytes[self.index_of(position)?..]).filter(|bytes| !bytes.is_empty())
     }
 
     /// Returns the batch that starts at `index`, or `None` at the end of the tail.
@@ -404,8 +488,7 @@ impl Tail {
 
     /// Returns `len` bytes from the file position `position`, if the tail has all of them.
     pub(super) fn get(&self, position: u64, len: usize) -> Option<&[u8]> {
-        let index = usize::try_from(position.checked_sub(self.start)?).ok()?;
-        self.bytes.get(index..)?.get(..len)
+        self.bytes[self.index_of(position)?..].get(..len)
     }
 }
 

@@ -59,6 +59,7 @@ fn only_low_priority_commit_writes_data_back_in_slices() {
         }];
         let ticket = PendingLogSync {
             bypasses_wal: false,
+            round: None,
             writes,
             dirs: Vec::new(),
             end_offset: Offset(1),
@@ -106,6 +107,7 @@ fn bytes_appended_after_prepare_sync_are_also_written_back_in_slices() {
     }];
     let ticket = PendingLogSync {
         bypasses_wal: false,
+        round: None,
         writes,
         dirs: Vec::new(),
         end_offset: Offset(1),

@@ -1,10 +1,10 @@
 //! Tests corruption of the write-ahead file: acknowledged data is either replayed or reported, and never silently
 //! dropped.
 
-use super::super::block::CONTROL_SLOT_POSITIONS;
 use super::{
     TEST_WAL_REGION_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file,
 };
+use crate::wal_block::CONTROL_SLOT_POSITIONS;
 use crate::write_ahead::{
     ALIGNMENT_BYTES, FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog, replay,
 };

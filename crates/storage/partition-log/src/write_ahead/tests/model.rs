@@ -12,7 +12,7 @@ use super::{build_batch, log_options, read_values};
 use crate::write_ahead::{WRITE_AHEAD_FILE, WriteAheadLog, remove_wal_file, replay};
 use crate::{
     BulkSync, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, OpenMode,
-    PendingLogFlush, commit_pending_syncs, flush_files, flush_names,
+    PendingLogFlush, PendingLogSync, commit_pending_syncs, flush_files, flush_names,
 };
 use proptest::prelude::*;
 use record::ValidBatch;
@@ -40,6 +40,8 @@ pub(super) enum DisabledMechanism {
     NoSegmentSyncOnRetire,
     /// Tails are not written to their segments before the space is reused.
     NoTailWriteOnRetire,
+    /// A batch goes to the journal even if earlier ones are neither there nor synced.
+    NoCheckOfEarlierBatches,
 }
 
 /// A disk that silently skips syncing some files.
@@ -110,6 +112,9 @@ struct ModelRun {
     rng: SeededRng,
     next_value: i64,
     now: types::MonotonicTime,
+    uses_journal: bool,
+    /// The round of the journal that a commit has taken, and not written yet.
+    round: Option<PendingLogSync>,
 }
 
 type CheckResult = Result<(), String>;
@@ -130,6 +135,8 @@ impl ModelRun {
             rng,
             next_value: 0,
             now: types::MonotonicTime::default(),
+            uses_journal: false,
+            round: None,
         };
         run.dummy_wal = new_wal(&run.disk, disabled, &mut run.rng);
         for at in 0..LOG_COUNT {
@@ -201,19 +208,56 @@ impl ModelRun {
             Log::append
         };
         append(self.log(at), Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
-        self.logs[at].values.extend(first..first + count);
+
+        let known = &mut self.logs[at];
+        let durable_count = match self.disabled {
+            DisabledMechanism::NoCheckOfEarlierBatches => known.values.len(),
+            _ => known.acked_count,
+        };
+        known.values.extend(first..first + count);
+
+        if self.uses_journal && arg % 11 < 9 {
+            self.log(at).journal(Offset(durable_count as i64), || None);
+        }
     }
 
-    fn commit_all(&mut self) {
-        let mut tickets = Vec::new();
+    /// Takes the journal's round, or commits the one that has been taken. Other operations thus happen in between.
+    fn advance_round(&mut self) {
+        let Some(ticket) = self.round.take() else {
+            self.round = self
+                .wal
+                .journal()
+                .take_round()
+                .map(PendingLogSync::for_round);
+            return;
+        };
+
+        self.commit(&[ticket]);
         for known in &mut self.logs {
-            tickets.extend(known.log.as_mut().unwrap().prepare_sync().unwrap());
+            if let Some(end) = known.log.as_ref().unwrap().journaled_durable_end() {
+                known.acked_count = known.acked_count.max(end.0 as usize);
+            }
         }
+    }
+
+    fn commit(&self, tickets: &[PendingLogSync]) {
         // Report each group commit (shared disk sync) four times, so that the log directory counts as busy after only
         // four of them. A busy directory uses the write-ahead file even when only a few segments have new data.
         (0..4).for_each(|_| self.wal.on_commit_start(types::MonotonicTime::default()));
         let disk = self.faulty_disk();
-        commit_pending_syncs(disk.as_ref(), Path::new(ROOT), Some(&self.wal), &tickets).unwrap();
+        commit_pending_syncs(disk.as_ref(), Path::new(ROOT), Some(&self.wal), tickets).unwrap();
+
+        for round in tickets.iter().filter_map(|ticket| ticket.round.as_ref()) {
+            round.finish(self.wal.journal(), |_, _| ());
+        }
+    }
+
+    fn commit_all(&mut self) {
+        let mut tickets = Vec::from_iter(self.round.take());
+        for known in &mut self.logs {
+            tickets.extend(known.log.as_mut().unwrap().prepare_sync().unwrap());
+        }
+        self.commit(&tickets);
         for known in &mut self.logs {
             known.acked_count = known.values.len();
         }
@@ -367,6 +411,7 @@ impl ModelRun {
         let logs = self.logs.iter_mut().map(|known| known.log.take());
         self.disk.kill_process(Vec::from_iter(logs));
 
+        self.round = None;
         self.disk = disk;
         for attempt in 0..2 {
             if attempt == 0 && arg.is_multiple_of(3) {
@@ -466,6 +511,8 @@ impl ModelRun {
                 (known.values.clone(), Offset(i64::MAX));
         }
         match kind % 32 {
+            // Restarts are rare, because a log uses the journal only after a few commits.
+            16..=18 | 26..=30 if self.uses_journal && arg % 8 < 6 => self.advance_round(),
             0..=9 => self.append(at, arg / 5),
             10..=11 => self.advance_retirement(),
             12 => (0..LOG_COUNT).for_each(|at| self.append(at, arg)),
@@ -527,7 +574,16 @@ fn new_wal(
 }
 
 pub(super) fn run(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> CheckResult {
+    run_steps(ModelRun::new(seed, broken), steps)
+}
+
+fn run_with_journal(seed: u64, broken: DisabledMechanism, steps: &[(u8, u16)]) -> CheckResult {
     let mut run = ModelRun::new(seed, broken);
+    run.uses_journal = true;
+    run_steps(run, steps)
+}
+
+fn run_steps(mut run: ModelRun, steps: &[(u8, u16)]) -> CheckResult {
     for (kind, arg) in steps {
         run.step(*kind, *arg)?;
     }
@@ -542,6 +598,12 @@ proptest! {
         let found = run(seed, DisabledMechanism::Nothing, &steps);
         prop_assert!(found.is_ok(), "{}", found.unwrap_err());
     }
+
+    #[test]
+    fn log_dir_with_journal_matches_model(seed in any::<u64>(), steps in proptest::collection::vec((any::<u8>(), any::<u16>()), 1..200)) {
+        let found = run_with_journal(seed, DisabledMechanism::Nothing, &steps);
+        prop_assert!(found.is_ok(), "{}", found.unwrap_err());
+    }
 }
 
 /// Returns whether any of a few thousand random test runs fails when the mechanism `broken` is disabled.
@@ -551,6 +613,10 @@ fn is_defect_detected(broken: DisabledMechanism) -> bool {
         let steps: Vec<_> = (0..60)
             .map(|_| (rng.next_u64() as u8, rng.next_u64() as u16))
             .collect();
+        let run = match broken {
+            DisabledMechanism::NoCheckOfEarlierBatches => run_with_journal,
+            _ => run,
+        };
         std::panic::catch_unwind(|| run(seed, broken, &steps)).map_or(true, |found| found.is_err())
     })
 }
@@ -563,6 +629,7 @@ fn model_test_detects_each_disabled_durability_mechanism() {
         DisabledMechanism::NoSegmentSyncOnRetire,
         DisabledMechanism::NoTailWriteOnRetire,
         DisabledMechanism::NoTruncationRecords,
+        DisabledMechanism::NoCheckOfEarlierBatches,
     ] {
         assert!(
             is_defect_detected(broken),

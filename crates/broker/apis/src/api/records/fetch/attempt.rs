@@ -6,7 +6,7 @@ use config::keys;
 use partition::keys::partition_key;
 use partition::partition::{FollowerFetch, Partition, ReadOutcome, ReadRequest, ReadWatch};
 use replica_fetcher::{ReplicationRole, THROTTLED_FETCH_BYTES_MAX};
-use replication::{FetchMode, FetchPurpose, SessionTopic};
+use replication::SessionTopic;
 use std::sync::Arc;
 use std::time::Duration;
 use types::{ApiError, MonotonicTime, NodeId, Offset};
@@ -147,6 +147,7 @@ impl<'a> PartitionReader<'a> {
                 slice: None,
                 preferred_read_replica: Some(nearer),
                 is_idle: false,
+                is_drained: false,
                 ..read
             });
         }
@@ -174,9 +175,8 @@ impl<'a> PartitionReader<'a> {
         is_paused: bool,
         throttle_delay: Option<Duration>,
     ) -> Result<ReadOutcome, ApiError> {
-        let is_acknowledgement = target.purpose == FetchPurpose::AcknowledgementOnly;
         let is_over_quota = throttle_delay.is_some_and(|delay| !delay.is_zero());
-        let is_held_back = is_acknowledgement || is_paused || is_over_quota;
+        let is_held_back = is_paused || is_over_quota;
 
         let mut request = self.read_request(target, bytes_read);
         if is_held_back {
@@ -225,10 +225,6 @@ impl<'a> PartitionReader<'a> {
             identity,
             time: self.now,
             log_start: target.log_start,
-            mode: FetchMode {
-                purpose: target.purpose,
-                read_ahead: plan.mode.and_then(|mode| mode.read_ahead),
-            },
         });
 
         ReadRequest {

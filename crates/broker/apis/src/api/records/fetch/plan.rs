@@ -7,11 +7,11 @@ use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
 use partition::partition::{Isolation, Partition};
-use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
+use protocol::custom_tagged_fields::REPLICATION_STREAM_TAG;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{
-    FetchClient, FetchContext, FetchMode, FetchPurpose, FollowerIdentity, PartitionKey,
-    PartitionRequest, PartitionToRead, SessionRequest, SessionTopic,
+    FetchClient, FetchContext, FollowerIdentity, PartitionKey, PartitionRequest, PartitionToRead,
+    SessionRequest, SessionTopic,
 };
 use std::sync::Arc;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
@@ -63,7 +63,6 @@ pub(super) struct FetchTarget {
     pub(super) bytes_max: usize,
     pub(super) current_leader_epoch: LeaderEpoch,
     pub(super) last_fetched_epoch: LeaderEpoch,
-    pub(super) purpose: FetchPurpose,
     /// The number with which the partition reports a change.
     pub(super) token: usize,
 }
@@ -93,8 +92,8 @@ pub(super) struct FetchPlan {
     pub(super) isolation: Isolation,
     /// The fetching follower; `None` for a consumer.
     pub(super) follower: Option<FollowerIdentity>,
-    /// The mode that a follower has stated, if any.
-    pub(super) mode: Option<FetchMode>,
+    /// Whether a follower has offered to replicate over a stream.
+    pub(super) offers_stream: bool,
     /// Whether the fetcher is a consumer, rather than a follower or a debugging tool.
     pub(super) is_consumer: bool,
     /// The consumer's location, if it should read from a replica in its own rack (KIP-392).
@@ -113,15 +112,6 @@ pub(super) fn follower_of(request: &FetchRequest<'_>, version: i16) -> Option<Fo
         node: NodeId(replica),
         broker_epoch: BrokerEpoch(epoch),
     })
-}
-
-/// Returns the mode that a follower states in its request, if any.
-pub(super) fn mode_of(request: &FetchRequest<'_>, version: i16) -> Option<FetchMode> {
-    follower_of(request, version)?;
-    request
-        .unknown_tags
-        .get(FETCH_PURPOSE_TAG)
-        .map(FetchMode::from_bytes)
 }
 
 fn replica_id_and_epoch(request: &FetchRequest<'_>, version: i16) -> (i32, i64) {
@@ -147,7 +137,6 @@ impl FetchPlan {
         let (replica_id, _) = replica_id_and_epoch(request, version);
         let is_consumer = replica_id == CONSUMER_REPLICA_ID;
         let follower = follower_of(request, version);
-        let mode = mode_of(request, version);
 
         let bytes_max = response_bytes_max(broker, caller, request, follower);
         // A minimum above the maximum could never be reached, so the fetch would always wait until its deadline.
@@ -161,7 +150,7 @@ impl FetchPlan {
             isolation,
             acl_version: broker.authorization.acl_version(),
         };
-        let session_request = build_session_request(request, version, mode, context);
+        let session_request = build_session_request(request, version, context);
 
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
         // Any client can send a replica ID, so only an authorized one gets a follower's privileges.
@@ -199,7 +188,7 @@ impl FetchPlan {
             max_wait_ms: request.max_wait_ms,
             isolation,
             follower,
-            mode,
+            offers_stream: is_replica && request.unknown_tags.get(REPLICATION_STREAM_TAG).is_some(),
             is_consumer,
             client_location,
             // Consumers can read from a follower only since KIP-392.
@@ -216,6 +205,7 @@ impl FetchPlan {
         let is_unauthorized_replica = self.follower.is_some() && !self.is_replica;
         let mut authorization = TopicReadAuthorizer::new(broker, caller, is_unauthorized_replica);
 
+        self.targets.reserve(activated.len());
         for partition in activated {
             let topic = &partition.key.topic;
             let allowed = if self.is_replica {
@@ -263,17 +253,13 @@ fn isolation_of(request: &FetchRequest<'_>, follower: Option<FollowerIdentity>) 
 fn build_session_request(
     request: &FetchRequest<'_>,
     version: i16,
-    mode: Option<FetchMode>,
     context: FetchContext,
 ) -> SessionRequest {
-    let purpose = mode.unwrap_or(FetchMode::STANDARD).purpose;
-
     SessionRequest {
         epoch: request.session_epoch,
-        partitions: requested_partitions(request, version, purpose),
+        partitions: requested_partitions(request, version),
         forgotten_partitions: forgotten_partitions(request, version),
         uses_topic_ids: version >= TOPIC_IDS_MIN_VERSION,
-        is_continuation: mode == Some(FetchMode::CONTINUATION),
         context,
     }
 }
@@ -340,7 +326,6 @@ fn start_session_fetch(
 fn requested_partitions(
     request: &FetchRequest<'_>,
     version: i16,
-    purpose: FetchPurpose,
 ) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut partitions = Vec::new();
 
@@ -359,7 +344,6 @@ fn requested_partitions(
                 last_fetched_epoch: partition.last_fetched_epoch,
                 bytes_max: partition.partition_max_bytes,
                 log_start: partition.log_start_offset,
-                purpose,
             };
             partitions.push((key, requested));
         }
@@ -472,7 +456,6 @@ fn resolve_target(
         partition: allowed.and_then(|()| find_partition(broker, &key)),
         key,
         token,
-        purpose: requested.purpose,
         offset: Offset(requested.fetch_offset),
         log_start: Offset(requested.log_start),
         bytes_max: usize::try_from(requested.bytes_max).unwrap_or(0),

@@ -4,13 +4,13 @@
 use super::plan::{FetchPlan, FetchTarget};
 use crate::Broker;
 use crate::api::records::fetch::attempt::FetchAttempt;
+use crate::api::records::record_sets::RecordSets;
 use crate::request::caller::Caller;
 use crate::request::fetch_sessions::SessionUse;
-use log_dirs::SegmentFile;
-use network::{FileRange, OutgoingResponse, ProtocolError};
+use network::{OutgoingResponse, ProtocolError};
 use partition::partition::{Isolation, ReadOutcome};
-use partition_log::{SegmentSlice, TxnEntry};
-use protocol::custom_tagged_fields::{FETCH_PURPOSE_TAG, LEADER_COMPACTION_TAG};
+use partition_log::TxnEntry;
+use protocol::custom_tagged_fields::{LEADER_COMPACTION_TAG, REPLICATION_STREAM_TAG};
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
     NodeEndpoint, PartitionData,
@@ -18,16 +18,13 @@ use protocol::messages::fetch_response::{
 use protocol::wire::{Records, UnknownTags};
 use remote_log_runtime as tiers;
 use replication::{
-    FetchMode, IdleOffsets, LeaderCompactionState, LeaderSupport, PartitionKey,
-    PartitionResponseSummary, ReadPosition, SessionTopic, SessionlessFetch,
+    IdleOffsets, LeaderCompactionState, PartitionKey, PartitionResponseSummary, SessionTopic,
+    SessionlessFetch,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
-/// Records up to this size are copied into the response, which is cheaper than a separate system call.
-const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 /// The first version that reports the current leader to the client.
 const CURRENT_LEADER_MIN_VERSION: i16 = 16;
 /// The first version that has tagged fields (KIP-482).
@@ -51,7 +48,14 @@ pub(super) fn encode(
         }
     }
 
-    let mut builder = ResponseBuilder::new(broker, caller, plan);
+    let slices = attempt
+        .outcomes
+        .iter()
+        .flatten()
+        .filter_map(|read| read.slice.as_ref());
+    let mut copies = RecordSets::buffer_for(slices);
+
+    let mut builder = ResponseBuilder::new(broker, caller, plan, RecordSets::new(&mut copies));
     match &plan.session {
         SessionUse::Remembered { last, .. } => {
             builder.add_listed_partitions(&mut last.partitions.borrow_mut(), attempt)?;
@@ -68,9 +72,8 @@ struct ResponseBuilder<'a> {
     broker: &'a Broker,
     caller: &'a Caller,
     plan: &'a FetchPlan,
-    response: FetchResponse<'static>,
-    /// The records that are not copied into the response, in its order.
-    files: Vec<FileRange>,
+    response: FetchResponse<'a>,
+    record_sets: RecordSets<'a>,
     /// The leaders to which errors refer the client.
     leaders: BTreeSet<i32>,
     consumed_bytes: u64,
@@ -78,16 +81,20 @@ struct ResponseBuilder<'a> {
 }
 
 impl<'a> ResponseBuilder<'a> {
-    /// Starts an empty response. A full fetch from a Thalweg follower is told which extensions this leader supports.
-    fn new(broker: &'a Broker, caller: &'a Caller, plan: &'a FetchPlan) -> Self {
+    /// Starts an empty response. A follower that offers to replicate over a stream is told that it may.
+    fn new(
+        broker: &'a Broker,
+        caller: &'a Caller,
+        plan: &'a FetchPlan,
+        record_sets: RecordSets<'a>,
+    ) -> Self {
         let mut response = FetchResponse {
             session_id: plan.session.id(),
             ..FetchResponse::default()
         };
 
-        if plan.mode.is_some() && !plan.session.is_incremental() {
-            response.unknown_tags =
-                UnknownTags::single(FETCH_PURPOSE_TAG, LeaderSupport::ANNOUNCEMENT.to_vec());
+        if plan.offers_stream {
+            response.unknown_tags = UnknownTags::single(REPLICATION_STREAM_TAG, Vec::new());
         }
 
         Self {
@@ -95,7 +102,7 @@ impl<'a> ResponseBuilder<'a> {
             caller,
             plan,
             response,
-            files: Vec::new(),
+            record_sets,
             leaders: BTreeSet::new(),
             consumed_bytes: 0,
             consumed_records: 0,
@@ -168,7 +175,7 @@ impl<'a> ResponseBuilder<'a> {
             ..PartitionData::default()
         };
 
-        push_partition_data(&mut self.response, topic, data);
+        self.push_partition_data(topic, data);
     }
 
     /// Adds a partition's records or error to the response.
@@ -176,22 +183,13 @@ impl<'a> ResponseBuilder<'a> {
         let data = match outcome {
             Ok(read) => {
                 self.count_consumed(target, &read);
-
-                // A follower learns of divergence, like of any error, from its next ordinary fetch.
-                let is_continued =
-                    self.plan.mode == Some(FetchMode::CONTINUATION) && read.diverging.is_none();
-
-                let mut data =
-                    partition_data(self.broker, self.caller, target, read, &mut self.files)?;
-                if is_continued {
-                    let start = ReadPosition {
-                        offset: target.offset,
-                        last_epoch: target.last_fetched_epoch,
-                    };
-                    data.unknown_tags.push(FETCH_PURPOSE_TAG, start.to_bytes());
-                }
-
-                data
+                partition_data(
+                    self.broker,
+                    self.caller,
+                    target,
+                    read,
+                    &mut self.record_sets,
+                )?
             }
             Err(error) => {
                 self.count_failed(target, &error);
@@ -205,8 +203,35 @@ impl<'a> ResponseBuilder<'a> {
         }
 
         let topic = &target.key.topic;
-        push_partition_data(&mut self.response, topic, data);
+        self.push_partition_data(topic, data);
         Ok(())
+    }
+
+    /// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
+    fn push_partition_data(&mut self, identifier: &SessionTopic, data: PartitionData<'a>) {
+        if let Some(last_topic) = self.response.responses.last_mut() {
+            let is_same_topic = match identifier {
+                SessionTopic::Id(id) => last_topic.topic_id == *id,
+                SessionTopic::Name(name) => *last_topic.topic == **name,
+            };
+            if is_same_topic {
+                last_topic.partitions.push(data);
+                return;
+            }
+        }
+
+        let mut topic = FetchableTopicResponse::default();
+        // Most responses have one topic.
+        if self.response.responses.is_empty() {
+            topic.partitions.reserve_exact(self.plan.targets.len());
+        }
+        topic.partitions.push(data);
+
+        match identifier {
+            SessionTopic::Id(id) => topic.topic_id = *id,
+            SessionTopic::Name(name) => topic.topic = Cow::Owned(String::from(&**name)),
+        }
+        self.response.responses.push(topic);
     }
 
     fn count_consumed(&mut self, target: &FetchTarget, read: &ReadOutcome) {
@@ -247,7 +272,9 @@ impl<'a> ResponseBuilder<'a> {
 
         Ok(OutgoingResponse {
             is_inter_broker,
-            ..self.caller.encode(&self.response, self.files)?
+            ..self
+                .caller
+                .encode(&self.response, self.record_sets.into_files())?
         })
     }
 }
@@ -319,7 +346,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             // high watermark until the next record arrives.
             failed: read.diverging.is_some(),
             is_idle: read.is_idle,
-            end: read.end,
+            is_drained: read.is_drained,
         },
         Err(_) => PartitionResponseSummary {
             high_watermark: -1,
@@ -329,54 +356,24 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             has_omitted_records: false,
             failed: true,
             is_idle: false,
-            end: None,
+            is_drained: false,
         },
     }
 }
 
-/// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
-fn push_partition_data(
-    response: &mut FetchResponse<'static>,
-    identifier: &SessionTopic,
-    data: PartitionData<'static>,
-) {
-    if let Some(last_topic) = response.responses.last_mut() {
-        let is_same_topic = match identifier {
-            SessionTopic::Id(id) => last_topic.topic_id == *id,
-            SessionTopic::Name(name) => *last_topic.topic == **name,
-        };
-        if is_same_topic {
-            last_topic.partitions.push(data);
-            return;
-        }
-    }
-
-    let mut topic = FetchableTopicResponse {
-        partitions: vec![data],
-        ..FetchableTopicResponse::default()
-    };
-    match identifier {
-        SessionTopic::Id(id) => topic.topic_id = *id,
-        SessionTopic::Name(name) => topic.topic = Cow::Owned(String::from(&**name)),
-    }
-
-    response.responses.push(topic);
-}
-
-/// Returns the response for a partition that was read. Records that are not copied into it are added to `files`.
-fn partition_data(
+/// Returns the response for a partition that was read.
+fn partition_data<'a>(
     broker: &Broker,
     caller: &Caller,
     target: &FetchTarget,
     read: ReadOutcome,
-    files: &mut Vec<FileRange>,
-) -> Result<PartitionData<'static>, ProtocolError> {
+    record_sets: &mut RecordSets<'a>,
+) -> Result<PartitionData<'a>, ProtocolError> {
     let records = if let Some(slice) = read.slice {
-        local_records(slice, files)?
+        record_sets.add_slice(slice)?
     } else if let Some(remote_records) = read.fetched {
         let len = remote_records.len();
-        files.push(tiers::to_file_range(remote_records, 0, len));
-        Records::FileRegionLen(len)
+        record_sets.add_file(tiers::to_file_range(remote_records, 0, len))
     } else {
         Records::Bytes(Cow::Borrowed(&[]))
     };
@@ -401,44 +398,6 @@ fn partition_data(
         unknown_tags: compaction_tag(broker, caller, read.tombstone_removal_offset),
         ..PartitionData::default()
     })
-}
-
-/// Copies a small slice of a segment into the response. Adds a larger one to `files`, to be sent from the file.
-fn local_records(
-    slice: SegmentSlice,
-    files: &mut Vec<FileRange>,
-) -> Result<Records<'static>, ProtocolError> {
-    let SegmentSlice {
-        file,
-        position,
-        len,
-        page_cache_start_position,
-        ..
-    } = slice;
-
-    if len > MAX_INLINE_RECORD_BYTES {
-        let file = Arc::new(SegmentFile {
-            file,
-            page_cache_start_position,
-        });
-        files.push(FileRange {
-            file,
-            position,
-            len,
-        });
-        return Ok(Records::FileRegionLen(len));
-    }
-
-    let mut bytes = vec![0; len];
-    let bytes_read = file
-        .read_at(&mut bytes, position)
-        .map_err(|error| format!("failed to read the log segment: {error}"))?;
-    if bytes_read < len {
-        file.record_failed_read(position);
-    }
-
-    bytes.truncate(bytes_read);
-    Ok(Records::Bytes(Cow::Owned(bytes)))
 }
 
 /// Returns the tagged field that reports this leader's compaction state to a follower, if there is any to report.

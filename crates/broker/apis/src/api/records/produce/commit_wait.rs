@@ -5,7 +5,7 @@ use partition::ReplicaManager;
 use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use std::sync::Arc;
 use telemetry::RequestPhase;
-use types::{ApiError, AwaitedOffset, Clock, ErrorCode, MonotonicTime};
+use types::{ApiError, AwaitedOffset, ErrorCode, MonotonicTime};
 
 /// A batch that has not been acknowledged yet.
 pub(super) struct PendingAck {
@@ -31,11 +31,11 @@ pub(super) struct CommitWait {
 }
 
 impl CommitWait {
-    /// Requests one group commit (a shared fsync) for all batches in `pending`, which were appended before `now`.
+    /// Starts to wait for the batches in `pending`, which were appended before `now`, and each notify `signal`.
     pub(super) fn start(
         caller: &Caller,
         pending: Vec<PendingAck>,
-        clock: &Arc<dyn Clock>,
+        signal: Arc<WakeupSignal>,
         now: MonotonicTime,
     ) -> CommitWait {
         caller.trace(|trace| {
@@ -43,14 +43,12 @@ impl CommitWait {
             trace.set_subject(|| describe_partitions(&pending));
         });
 
-        let mut wait = CommitWait {
+        CommitWait {
             caller: caller.clone(),
-            signal: Arc::new(WakeupSignal::with_clock(Arc::clone(clock))),
+            signal,
             open: pending,
             failed: Vec::new(),
-        };
-        wait.watch_open_batches();
-        wait
+        }
     }
 
     pub(super) fn caller(&self) -> &Caller {

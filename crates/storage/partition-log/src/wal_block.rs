@@ -3,17 +3,18 @@
 
 use crate::big_endian::{u32_at, u64_at};
 use crate::error::DiskError;
-use crate::pending_sync::{UnsyncedWrite, WriteAheadKey};
 use record::crc32c;
+use std::ops::Range;
+use std::sync::Arc;
 use types::{Offset, Uuid};
 
 /// Alignment in bytes of the blocks and control records in the write-ahead file. It ensures that writing one of them
 /// never rewrites a page that holds other durable data.
-pub(super) const ALIGNMENT_BYTES: u64 = 4_096;
+pub(crate) const ALIGNMENT_BYTES: u64 = 4_096;
 const BLOCK_MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";
 /// Size of a block header: magic, generation, block number, length and CRC.
-pub(super) const HEADER_BYTES: usize = 32;
+pub(crate) const HEADER_BYTES: usize = 32;
 /// Size in bytes of the write-ahead file's control record, which consists of a magic number, a sequence number, the
 /// oldest generation of blocks to replay, the region size and a CRC.
 const CONTROL_BYTES: usize = 36;
@@ -24,23 +25,42 @@ const KIND_TRUNCATION: u8 = 2;
 const KIND_PREV_BLOCK_COUNT: u8 = 3;
 
 /// File positions of the two copies (slots) of the control record.
-pub(super) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGNMENT_BYTES];
+pub(crate) const CONTROL_SLOT_POSITIONS: [u64; 2] = [0, ALIGNMENT_BYTES];
+
+/// Identifies a log in the write-ahead file by its directory name and topic ID. The ID is needed because a recreated
+/// topic reuses the directory name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WriteAheadKey {
+    /// The partition directory's name.
+    pub dir_name: Arc<str>,
+    /// The topic ID from the directory's `partition.metadata`.
+    pub topic_id: Uuid,
+}
+
+impl WriteAheadKey {
+    /// Returns the partition index in the directory's name, or `None` if the name does not end in one.
+    #[must_use]
+    pub fn partition_index(&self) -> Option<i32> {
+        let (_, partition) = self.dir_name.rsplit_once('-')?;
+        partition.parse().ok()
+    }
+}
 
 /// The control record of the write-ahead file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct WalControlRecord {
+pub(crate) struct WalControlRecord {
     /// Incremented on each write of the control record. If both copies of the record are valid, the one with the higher
     /// sequence is used.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
     /// The oldest generation of blocks that crash recovery must replay. The data of older generations is already synced
     /// in the segments.
-    pub(super) first_live_generation: u64,
-    pub(super) wal_region_bytes: u64,
+    pub(crate) first_live_generation: u64,
+    pub(crate) wal_region_bytes: u64,
 }
 
 impl WalControlRecord {
     /// Serializes the control record.
-    pub(super) fn encode(self) -> Vec<u8> {
+    pub(crate) fn encode(self) -> Vec<u8> {
         let mut bytes = CONTROL_MAGIC.to_vec();
         for number in [
             self.sequence,
@@ -54,7 +74,7 @@ impl WalControlRecord {
     }
 
     /// Parses the two copies of the control record at the start of the file, and returns the latest valid one.
-    pub(super) fn read(file: &[u8]) -> Option<WalControlRecord> {
+    pub(crate) fn read(file: &[u8]) -> Option<WalControlRecord> {
         CONTROL_SLOT_POSITIONS
             .into_iter()
             .filter_map(|position| Self::read_slot(file, position as usize))
@@ -78,14 +98,14 @@ impl WalControlRecord {
 }
 
 /// Starts an empty block, reusing `buffer`.
-pub(super) fn start_block(mut buffer: Vec<u8>) -> Vec<u8> {
+pub(crate) fn start_block(mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.clear();
     buffer.resize(HEADER_BYTES, 0);
     buffer
 }
 
 /// Writes the header of a block whose records are complete.
-pub(super) fn seal_block(buffer: &mut [u8], generation: u64, block: u64) {
+pub(crate) fn seal_block(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[..8].copy_from_slice(BLOCK_MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
@@ -123,19 +143,22 @@ fn put_record_header(
     buffer.extend_from_slice(&position.to_be_bytes());
 }
 
-/// Appends a data record with the bytes that `read` supplies. `read` works like [`UnsyncedWrite::read`].
-pub(super) fn put_data_record(
+/// Appends a data record for `positions` of the segment with base offset `base`. `read` supplies the bytes, and works
+/// like [`crate::UnsyncedWrite::read`].
+pub(crate) fn put_data_record(
     buffer: &mut Vec<u8>,
     key: &WriteAheadKey,
-    write: &UnsyncedWrite,
+    base: Offset,
+    positions: Range<u64>,
     read: impl FnOnce(&mut [u8]) -> Result<Option<usize>, DiskError>,
 ) -> Result<(), DiskError> {
     let record_start = buffer.len();
-    put_record_header(buffer, KIND_DATA, key, write.base, write.start);
+    put_record_header(buffer, KIND_DATA, key, base, positions.start);
 
     let len_start = buffer.len();
     let data_start = len_start + size_of::<u32>();
-    let len = u32::try_from(write.end - write.start).expect("a write should fit in a region");
+    let len =
+        u32::try_from(positions.end - positions.start).expect("a write should fit in a region");
     buffer.resize(data_start + len as usize, 0);
 
     let Some(read_len) = read(&mut buffer[data_start..])? else {
@@ -152,8 +175,23 @@ pub(super) fn put_data_record(
     Ok(())
 }
 
+/// Appends a data record with `bytes`, which are at `position` in the segment with base offset `base`.
+pub(crate) fn put_batches(
+    buffer: &mut Vec<u8>,
+    key: &WriteAheadKey,
+    base: Offset,
+    position: u64,
+    bytes: &[u8],
+) {
+    let len = u32::try_from(bytes.len()).expect("a write should fit in a region");
+
+    put_record_header(buffer, KIND_DATA, key, base, position);
+    buffer.extend_from_slice(&len.to_be_bytes());
+    buffer.extend_from_slice(bytes);
+}
+
 /// Appends a truncation record.
-pub(super) fn put_truncation(
+pub(crate) fn put_truncation(
     buffer: &mut Vec<u8>,
     key: &WriteAheadKey,
     base: Offset,
@@ -165,7 +203,7 @@ pub(super) fn put_truncation(
 
 /// Appends a record that holds the number of blocks in the previous generation (the blocks written to the file's other
 /// region). All those blocks were durable before the current generation started.
-pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
+pub(crate) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
     let empty_key = WriteAheadKey {
         dir_name: "".into(),
         topic_id: Uuid(0),
@@ -182,18 +220,18 @@ pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
 
 /// The header of a block. Its fields are not verified until [`BlockHeader::is_intact`] has returned true.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BlockHeader {
-    pub(super) generation: u64,
+pub(crate) struct BlockHeader {
+    pub(crate) generation: u64,
     /// The number of the block in its region, starting at 0.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The size of the block in bytes, including the header and excluding the padding.
-    pub(super) len: u64,
+    pub(crate) len: u64,
     crc: u32,
 }
 
 impl BlockHeader {
     /// Parses the header at the start of `bytes`. Returns `None` if there is none.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let header = bytes.get(..HEADER_BYTES)?;
         if !header.starts_with(BLOCK_MAGIC) {
             return None;
@@ -208,19 +246,19 @@ impl BlockHeader {
     }
 
     /// Returns whether `block`, which starts with this header, has the length that the header states.
-    pub(super) fn is_complete(&self, block: &[u8]) -> bool {
+    pub(crate) fn is_complete(&self, block: &[u8]) -> bool {
         block.len() >= HEADER_BYTES && block.len() as u64 == self.len
     }
 
     /// Returns whether `block`, which starts with this header, is complete and has a valid checksum.
-    pub(super) fn is_intact(&self, block: &[u8]) -> bool {
+    pub(crate) fn is_intact(&self, block: &[u8]) -> bool {
         self.is_complete(block) && checksum(block) == self.crc
     }
 }
 
 /// The operation of a record in a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RecordOperation<'a> {
+pub(crate) enum RecordOperation<'a> {
     /// Segment data to write at the record's position.
     Bytes(&'a [u8]),
     /// A truncation. Replay discards the data that earlier records wrote at or after this record's position.
@@ -232,16 +270,16 @@ pub(super) enum RecordOperation<'a> {
 
 /// A record with the log, segment and position that it applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Record<'a> {
-    pub(super) topic_id: Uuid,
-    pub(super) dir_name: &'a str,
-    pub(super) base: Offset,
-    pub(super) position: u64,
-    pub(super) change: RecordOperation<'a>,
+pub(crate) struct Record<'a> {
+    pub(crate) topic_id: Uuid,
+    pub(crate) dir_name: &'a str,
+    pub(crate) base: Offset,
+    pub(crate) position: u64,
+    pub(crate) change: RecordOperation<'a>,
 }
 
 /// Parses the records of a block. Returns `None` for malformed bytes, which an intact block never contains.
-pub(super) fn parse_records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
+pub(crate) fn parse_records(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
     let mut records = Vec::new();
     while !bytes.is_empty() {
         records.push(take_record(&mut bytes)?);
