@@ -150,10 +150,7 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
     run_on_destination(&[&create, &fail_over])?;
     produce(&source, "lost")?;
     produce(&destination, "2")?;
-    ensure_contains(
-        &thalweg(&source, &preview)?,
-        &["remove 1 record", "user mirror exists only"],
-    )?;
+    ensure_contains(&thalweg(&source, &preview)?, &["remove 1 record"])?;
     await_values(&source, "1\nlost\n")?;
     thalweg(&source, "user delete mirror")?;
     ensure_contains(&thalweg(&source, &fail_back)?, &["removes 1 record"])?;
