@@ -160,10 +160,11 @@ impl SessionUse {
     }
 
     /// Records the response that is about to be sent, and returns for each partition whether it must be included.
+    /// Returns `None` if all must be.
     pub(crate) fn record_response(
         &self,
         responses: impl ExactSizeIterator<Item = (usize, PartitionResponseSummary)>,
-    ) -> Vec<bool> {
+    ) -> Option<Vec<bool>> {
         let Self::InSession {
             epoch,
             is_full,
@@ -171,13 +172,13 @@ impl SessionUse {
             ..
         } = self
         else {
-            return vec![true; responses.len()];
+            return None;
         };
 
         // A request that has been superseded must not change the session.
         let mut state = shared.state.lock();
         if state.epoch() != *epoch {
-            return vec![true; responses.len()];
+            return None;
         }
 
         let mut included = Vec::with_capacity(responses.len());
@@ -186,7 +187,7 @@ impl SessionUse {
             included.push(must_report || *is_full);
         }
 
-        included
+        Some(included)
     }
 }
 

@@ -285,14 +285,14 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check(
         "fetch of 1 KiB",
         bench.cost_per_request(&fetch_frame(1_000)),
-        15.1,
+        14.1,
         2.0,
     );
     // A `read_committed` fetch skips the search for aborted transactions if the log has none.
     check(
         "fetch of 1 KiB, read_committed",
         bench.cost_per_request(&fetch_with_isolation(1_000, 1)),
-        15.1,
+        14.1,
         2.0,
     );
     check(

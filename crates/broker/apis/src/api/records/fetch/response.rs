@@ -118,8 +118,8 @@ impl<'a> ResponseBuilder<'a> {
         let included = self.plan.session.record_response(summaries);
 
         let reads = targets.iter().zip(attempt.outcomes);
-        for (read, is_included) in reads.zip(included) {
-            if is_included {
+        for (index, read) in reads.enumerate() {
+            if included.as_ref().is_none_or(|included| included[index]) {
                 self.add_read(read)?;
             }
         }
