@@ -132,6 +132,11 @@ impl Stream {
         true
     }
 
+    /// Counts what a partition that is catching up has fetched before it joined, and may not have synced yet.
+    pub(crate) fn add_unsynced_bytes(&self, bytes: usize) {
+        self.unsynced_bytes.update(|unsynced| unsynced + bytes);
+    }
+
     /// Returns whether a partition is on the stream.
     pub(crate) fn contains(&self, id: TopicIdPartition) -> bool {
         self.state.borrow().slots.contains_key(&id)

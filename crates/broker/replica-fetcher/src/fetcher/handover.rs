@@ -58,6 +58,7 @@ impl Fetcher {
 
             if has_joined && let Some(followed) = self.partitions.get_mut(&candidate.key) {
                 followed.joined_stream_at = Some(now);
+                stream.add_unsynced_bytes(std::mem::take(&mut self.unsynced_bytes));
                 if followed.session_position.take().is_some() {
                     self.forgotten_partitions.insert(candidate.key);
                 }
