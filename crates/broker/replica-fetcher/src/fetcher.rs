@@ -323,7 +323,12 @@ impl Fetcher {
 
     /// Adds, resets or removes the partitions that the mailbox lists.
     fn apply_changes(&mut self) {
-        self.changed_partitions.extend(self.mailbox.take_returned());
+        for key in self.mailbox.take_returned() {
+            self.changed_partitions.insert(key);
+            if let Some(stream) = &self.stream {
+                self.unsynced_bytes += stream.take_catch_up_bytes();
+            }
+        }
 
         for (key, partition) in self.mailbox.take_changes() {
             if let Some(stream) = &self.stream {
@@ -392,6 +397,12 @@ impl Fetcher {
             return;
         }
 
+        self.wait_for_disk(keys).await;
+        self.unsynced_bytes = 0;
+    }
+
+    /// Waits until the partitions among `keys` have their records on disk, even if they are catching up.
+    async fn wait_for_disk<'k>(&self, keys: impl Iterator<Item = &'k TopicIdPartition>) {
         let unsynced: Vec<(Arc<Partition>, Offset)> = keys
             .filter_map(|key| Some(&self.partitions.get(key)?.partition))
             .filter_map(|partition| {
@@ -400,8 +411,6 @@ impl Fetcher {
             .collect();
         let mode = FollowerSyncMode::CommittersOnly;
         disk_sync::wait_until_synced(&self.deps, &unsynced, &AwaitedRounds::default(), mode).await;
-
-        self.unsynced_bytes = 0;
     }
 
     /// Returns the earliest time at which a paused partition may be fetched again. Only `changed_partitions` is
@@ -463,7 +472,7 @@ impl Fetcher {
 
         let follow_up = self.receive_or_nudge(&address, pending).await?;
         self.handle_outcomes(follow_up.outcomes).await;
-        self.hand_over(follow_up.stream_candidates);
+        self.hand_over(follow_up.stream_candidates).await;
         Ok(())
     }
 

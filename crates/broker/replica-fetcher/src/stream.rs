@@ -89,6 +89,8 @@ pub(crate) struct Stream {
     state: RefCell<StreamState>,
     /// The bytes that partitions have appended while catching up, since they last waited for their disk.
     unsynced_bytes: Cell<usize>,
+    /// See [`Stream::take_catch_up_bytes`].
+    catch_up_bytes: Cell<usize>,
     /// Notified when a frame has been applied, or a partition has joined or left.
     has_work: Notify,
     has_request: Notify,
@@ -112,6 +114,7 @@ impl Stream {
             response_limit: RefCell::new(response_limit),
             state: RefCell::default(),
             unsynced_bytes: Cell::new(0),
+            catch_up_bytes: Cell::new(0),
             has_work: Notify::new(),
             has_request: Notify::new(),
         }
@@ -132,9 +135,10 @@ impl Stream {
         true
     }
 
-    /// Counts what a partition that is catching up has fetched before it joined, and may not have synced yet.
-    pub(crate) fn add_unsynced_bytes(&self, bytes: usize) {
-        self.unsynced_bytes.update(|unsynced| unsynced + bytes);
+    /// Returns the bytes that partitions have received while catching up, since the previous call. One that returns to
+    /// the fetcher is at most that far ahead of its disk.
+    pub(crate) fn take_catch_up_bytes(&self) -> usize {
+        self.catch_up_bytes.take()
     }
 
     /// Returns whether a partition is on the stream.
@@ -246,6 +250,10 @@ impl Stream {
         while let Some(entry) = entries.next() {
             let entry = entry?;
             bytes += entry.batches.len();
+            if entry.offsets.end < entry.high_watermark {
+                self.catch_up_bytes
+                    .update(|total| total + entry.batches.len());
+            }
 
             if let Some(Ok(next)) = entries.peek()
                 && let Some(streamed) = state.receiver.partition(next.slot)

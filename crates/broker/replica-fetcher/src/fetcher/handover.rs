@@ -12,6 +12,8 @@ use types::{LeaderEpoch, Offset, TopicIdPartition};
 /// The shortest time between two joins of a partition, unless its metadata changes. A partition that cannot stay on the
 /// stream then costs little more than its fetches.
 const JOIN_INTERVAL: Duration = Duration::from_secs(1);
+/// After fetching more bytes than this, the fetcher syncs its partitions before they join.
+const MAX_HANDED_OVER_BYTES: usize = 512 << 10;
 
 /// A partition whose response has been applied without any problem.
 pub(super) struct StreamCandidate {
@@ -45,12 +47,20 @@ impl StreamCandidate {
 
 impl Fetcher {
     /// Moves those `candidates` from the fetch session to the stream that are ready for it.
-    pub(super) fn hand_over(&mut self, candidates: Vec<StreamCandidate>) {
+    pub(super) async fn hand_over(&mut self, mut candidates: Vec<StreamCandidate>) {
         let Some(stream) = &self.stream else {
             return;
         };
 
         let now = Instant::now();
+        candidates.retain(|candidate| self.ready_to_join(candidate, now).is_some());
+
+        // The stream limits only what it appends itself, and requests a whole window at once.
+        if self.unsynced_bytes > MAX_HANDED_OVER_BYTES {
+            self.wait_for_disk(candidates.iter().map(|candidate| &candidate.key))
+                .await;
+        }
+
         for candidate in candidates {
             let has_joined = self
                 .ready_to_join(&candidate, now)
@@ -58,7 +68,6 @@ impl Fetcher {
 
             if has_joined && let Some(followed) = self.partitions.get_mut(&candidate.key) {
                 followed.joined_stream_at = Some(now);
-                stream.add_unsynced_bytes(std::mem::take(&mut self.unsynced_bytes));
                 if followed.session_position.take().is_some() {
                     self.forgotten_partitions.insert(candidate.key);
                 }
