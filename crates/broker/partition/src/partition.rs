@@ -431,7 +431,8 @@ impl LockedPartitionState {
         self.update_log_epoch();
     }
 
-    /// Settles the partition, and returns the waiters and listener to notify if the high watermark is then past `before`.
+    /// Settles the partition, and returns the waiters and listener to notify if the high watermark is then past
+    /// `before`.
     fn high_watermark_wakeups(&mut self, before: Offset) -> HighWatermarkWakeups {
         self.settle();
 

@@ -22,7 +22,8 @@ pub(crate) struct ReplicationContext {
 }
 
 impl ReplicationContext {
-    /// Returns how long a throttled follower must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
+    /// Returns how long a throttled follower must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not
+    /// throttled.
     pub(crate) fn throttle_delay(&self, partition: &Partition) -> Option<Duration> {
         let throttle = &self.replicas.throttle;
         if !throttle.is_enabled() {

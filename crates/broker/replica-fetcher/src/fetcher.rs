@@ -939,7 +939,8 @@ fn fetched_bytes<'d>(data: &'d PartitionData<'_>) -> &'d [u8] {
     }
 }
 
-/// Sends a nudge, or closes a session. If it is lost, the fetch in flight waits out its timeout, or the session expires.
+/// Sends a nudge, or closes a session. If it is lost, the fetch in flight waits out its timeout, or the session
+/// expires.
 fn send_and_forget(
     peers: &dyn PeerTransport,
     leader: &PeerAddress,

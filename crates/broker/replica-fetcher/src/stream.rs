@@ -229,7 +229,8 @@ impl Stream {
         }
 
         let clock = &self.deps.context.clock;
-        let (wall_time, now) = (clock.wall_time(), clock.monotonic());
+        let wall_time = clock.wall_time();
+        let now = clock.monotonic();
         let state = &mut *self.state.borrow_mut();
 
         let ranges = frame.ranges.iter().map(|range| {

@@ -5,8 +5,8 @@
 //! reports a change, so the cost of a fetch depends on what has changed and not on the size of the session. A partition
 //! reports a change with its *token*, which is its position in the session.
 //!
-//! A partition whose response has all records up to the high watermark is *drained*. If the next request moves its fetch
-//! offset there, it is idle without being read again.
+//! A partition whose response has all records up to the high watermark is *drained*. If the next request moves its
+//! fetch offset there, it is idle without being read again.
 
 mod cache;
 mod token_set;

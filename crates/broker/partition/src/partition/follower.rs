@@ -80,8 +80,8 @@ impl Partition {
         })
     }
 
-    /// Appends the batches in `bytes` to a follower's log, and applies the leader's high watermark and log start offset.
-    /// Calls `finish` before it releases the lock, unless a batch is invalid.
+    /// Appends the batches in `bytes` to a follower's log, and applies the leader's high watermark and log start
+    /// offset. Calls `finish` before it releases the lock, unless a batch is invalid.
     pub(super) fn append_from_leader<T>(
         self: &Arc<Self>,
         mut state: PartitionGuard<'_>,

@@ -617,7 +617,8 @@ fn multi_partition_request_uses_one_commit_and_one_wakeup() {
     let bytes = sample_batch();
     let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
     let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
-    let (mut signal, mut group) = (CommitSignal::new(&clock, all.len()), CommitGroup::default());
+    let mut signal = CommitSignal::new(&clock, all.len());
+    let mut group = CommitGroup::default();
     for partition in &all {
         let acknowledgement = Acknowledgement::Committed(Some(&mut signal));
         partition

@@ -142,7 +142,8 @@ fn find<P>(slots: &mut [Option<SlotState<P>>], key: SlotKey) -> Option<&mut Slot
 }
 
 impl<P> StreamSender<P> {
-    /// Accepts the request for frame `sequence`, which may have about `max_bytes` and acknowledges `stored_count` frames.
+    /// Accepts the request for frame `sequence`, which may have about `max_bytes` and acknowledges `stored_count`
+    /// frames.
     ///
     /// # Errors
     /// See [`StreamError`].

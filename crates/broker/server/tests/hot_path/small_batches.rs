@@ -136,7 +136,8 @@ impl Load {
     }
 
     fn read_counters(&self) -> [u64; 5] {
-        let (work, background_work) = (self.cluster.work, self.cluster.background_work);
+        let work = self.cluster.work;
+        let background_work = self.cluster.background_work;
 
         [
             self.sent_batches() as u64,

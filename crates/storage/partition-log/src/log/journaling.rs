@@ -79,7 +79,8 @@ impl Log {
         durable_end
     }
 
-    /// Keeps the bytes that the journal has made durable out of later tickets. Returns whether the log uses the journal.
+    /// Keeps the bytes that the journal has made durable out of later tickets. Returns whether the log uses the
+    /// journal.
     pub(super) fn skip_journaled_bytes(&mut self) -> bool {
         let Some(journaled) = self.journaled() else {
             return false;
