@@ -2,7 +2,9 @@
 
 use crate::datum::Datum;
 use crate::error::{PgError, ProtocolError, query_error};
-use crate::messages::{MESSAGE_BYTES_MAX, Reader, Writer, take_message, write_error, write_notice};
+use crate::messages::{
+    MESSAGE_BYTES_MAX, OversizedMessage, Reader, Writer, take_message, write_error, write_notice,
+};
 use crate::types::PgType;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -102,6 +104,8 @@ pub struct Connection {
     cursors: BTreeMap<String, Cursor>,
     phase: ConnectionPhase,
     input: Vec<u8>,
+    /// The message that `input` continues, if it is being discarded.
+    oversized: Option<OversizedMessage>,
     pub(crate) output: Vec<u8>,
     pub(crate) statements: BTreeMap<String, PreparedStatement>,
     pub(crate) portals: BTreeMap<String, Portal>,
@@ -124,6 +128,7 @@ impl Connection {
             cursors: BTreeMap::new(),
             phase: ConnectionPhase::Ready,
             input,
+            oversized: None,
             output: Vec::new(),
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
@@ -192,6 +197,17 @@ impl Connection {
             if let ConnectionPhase::Terminated = self.phase {
                 return Ok(None);
             }
+
+            let oversized = self.oversized.take();
+            if let Some(mut message) = oversized.or_else(|| OversizedMessage::detect(&self.input)) {
+                if !message.discard_from(&mut self.input) {
+                    self.oversized = Some(message);
+                    return Ok(None);
+                }
+                self.reject_oversized(&message);
+                continue;
+            }
+
             let Some((kind, body)) = take_message(&mut self.input, true, MESSAGE_BYTES_MAX)? else {
                 return Ok(None);
             };
@@ -200,6 +216,25 @@ impl Connection {
             if request.is_some() {
                 return Ok(request);
             }
+        }
+    }
+
+    /// Fails the statement of a message that was too large. The session continues as after any other error.
+    fn reject_oversized(&mut self, message: &OversizedMessage) {
+        if matches!(self.phase, ConnectionPhase::Skip) {
+            return;
+        }
+
+        let text = format!(
+            "the statement or its parameters have {} bytes, but the limit is {MESSAGE_BYTES_MAX}; split it into smaller \
+             statements",
+            message.length
+        );
+        self.send_error("54000", &text, None);
+
+        // In the extended protocol, ReadyForQuery answers the client's Sync instead.
+        if message.kind == b'Q' {
+            self.send_ready_for_query();
         }
     }
 

@@ -13,6 +13,11 @@ const SSL_REQUEST_CODE: i32 = 80_877_103;
 const GSS_REQUEST_CODE: i32 = 80_877_104;
 const CANCEL_REQUEST_CODE: i32 = 80_877_102;
 
+/// The protocol version that the server implements, 3.0. The high 16 bits hold the major version.
+const PROTOCOL_VERSION: i32 = 3 << 16;
+/// The prefix of a startup parameter that requests an extension of the protocol.
+const PROTOCOL_OPTION_PREFIX: &str = "_pq_.";
+
 /// The codes of the server's Authentication messages.
 const AUTHENTICATION_OK: i32 = 0;
 const AUTHENTICATION_SASL: i32 = 10;
@@ -167,9 +172,9 @@ impl<'a> Handshake<'a> {
                 write_error(output, "28000", message, None);
                 Ok(HandshakeStep::TlsRequired)
             }
-            // The high 16 bits hold the major version.
-            version if version >> 16 == 3 => {
+            version if version >> 16 == PROTOCOL_VERSION >> 16 => {
                 self.read_startup_parameters(body)?;
+                self.negotiate_protocol(version, output);
                 Ok(self.start_login(output))
             }
             _ => Err(ProtocolError("only protocol version 3 is supported")),
@@ -196,6 +201,27 @@ impl<'a> Handshake<'a> {
         }
 
         Ok(())
+    }
+
+    /// Sends NegotiateProtocolVersion if the client has requested a later minor version or any extension. The client
+    /// then continues with version 3.0, or disconnects.
+    fn negotiate_protocol(&mut self, requested_version: i32, output: &mut Vec<u8>) {
+        let options: Vec<(String, String)> = self
+            .startup_parameters
+            .extract_if(.., |(name, _)| name.starts_with(PROTOCOL_OPTION_PREFIX))
+            .collect();
+        if requested_version == PROTOCOL_VERSION && options.is_empty() {
+            return;
+        }
+
+        Writer::write_message(output, b'v', |to| {
+            // libpq expects the major version too, although the protocol's documentation names only the minor one.
+            to.write_i32(PROTOCOL_VERSION);
+            to.write_i32(options.len() as i32);
+            for (name, _) in &options {
+                to.write_cstring(name);
+            }
+        });
     }
 
     /// Asks the client to log in with SCRAM, or accepts it if the server requires no authentication.

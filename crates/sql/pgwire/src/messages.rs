@@ -39,6 +39,36 @@ pub(crate) fn take_message(
     Ok(Some((kind, body)))
 }
 
+/// A message above [`MESSAGE_BYTES_MAX`], which is discarded as it arrives.
+pub(crate) struct OversizedMessage {
+    pub(crate) kind: u8,
+    pub(crate) length: usize,
+    bytes_left: usize,
+}
+
+impl OversizedMessage {
+    /// Returns the message at the start of `input` if it is too large. A negative length is left to [`take_message`].
+    pub(crate) fn detect(input: &[u8]) -> Option<OversizedMessage> {
+        let (&kind, rest) = input.split_first()?;
+        let length = usize::try_from(i32::from_be_bytes(*rest.first_chunk()?)).ok()?;
+
+        (length > MESSAGE_BYTES_MAX).then(|| OversizedMessage {
+            kind,
+            length,
+            bytes_left: size_of_val(&kind) + length,
+        })
+    }
+
+    /// Removes the bytes of this message from `input`. Returns whether its end has arrived.
+    pub(crate) fn discard_from(&mut self, input: &mut Vec<u8>) -> bool {
+        let count = self.bytes_left.min(input.len());
+        input.drain(..count);
+        self.bytes_left -= count;
+
+        self.bytes_left == 0
+    }
+}
+
 /// Appends an ErrorResponse. `position` is the index of the offending character, counted from 1.
 pub(crate) fn write_error(
     output: &mut Vec<u8>,

@@ -34,6 +34,54 @@ fn new_connection() -> Connection {
 }
 
 #[test]
+fn later_minor_version_and_protocol_options_are_negotiated() {
+    let cases: [(u8, &[u8], &[u8]); 2] = [
+        (2, b"", b"\0\x03\0\0\0\0\0\0"),
+        (0, b"_pq_.x\0on\0", b"\0\x03\0\0\0\0\0\x01_pq_.x\0"),
+    ];
+
+    for (minor, option, expected) in cases {
+        let body = [&[0, 3, 0, minor][..], option, b"user\0ann\0\0"].concat();
+        let startup = &encode_message(0, &body)[1..];
+        let mut output = Vec::new();
+
+        let progress = Handshake::new((1, 0), None, false).receive(startup, &mut output);
+
+        let Ok(HandshakeStep::Ready(connection)) = progress else {
+            panic!("the handshake should complete")
+        };
+        assert_eq!(output, encode_message(b'v', expected));
+        assert_eq!(connection.startup_parameters().len(), 1);
+    }
+}
+
+#[test]
+fn oversized_statement_fails_and_the_session_continues() {
+    let oversized = |kind: u8| encode_message(kind, &vec![b' '; 2 << 20]);
+    let simple = oversized(b'Q');
+    let extended = [oversized(b'P'), oversized(b'B'), encode_message(b'S', b"")].concat();
+
+    for messages in [simple, extended] {
+        let mut connection = new_connection();
+        let mut requests = Vec::new();
+
+        let input = [messages, encode_message(b'Q', b"SELECT 1\0")].concat();
+        for piece in input.chunks(100_000) {
+            connection.receive(piece);
+            requests.extend(connection.next_request().unwrap());
+        }
+
+        let output = String::from_utf8_lossy(connection.output_buffer()).into_owned();
+        assert_eq!(output.matches("C54000").count(), 1, "{output}");
+        assert_eq!(output.matches("Z\0\0\0\x05I").count(), 1, "{output}");
+        assert_eq!(
+            requests,
+            [FrontendRequest::SimpleQuery("SELECT 1".to_owned())]
+        );
+    }
+}
+
+#[test]
 fn simple_query_returns_rows() {
     let mut connection = new_connection();
     connection.receive(&encode_message(b'Q', b"SELECT 1\0"));
