@@ -21,7 +21,8 @@ pub use chunk::{ChunkKind, LagHistoryChunk, LagHistoryRecord, MINUTE_MS};
 pub use view::{LagSeries, build_series};
 
 use crate::count::PartitionLag;
-use crate::trend::{CommitProgress, LagTrend};
+use crate::progress::{CommitProgress, TransactionWaits};
+use crate::trend::LagTrend;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use types::Timestamp;
@@ -77,6 +78,15 @@ impl TotalLag {
         self.position = self.position.wrapping_add(other.position);
     }
 
+    /// Returns the lag, which is unknown if that of any partition is.
+    #[must_use]
+    pub fn complete_lag(&self) -> LagMeasurement {
+        if self.unreachable_partitions > 0 {
+            return LagMeasurement::default();
+        }
+        self.lag
+    }
+
     fn accumulate(&mut self, measure: LagMeasurement) {
         if let Some(records) = measure.records {
             self.lag.records = Some(self.lag.records.unwrap_or(0).saturating_add(records));
@@ -92,6 +102,8 @@ pub struct GroupLagSample {
     pub sampled_at: Timestamp,
     /// Lag per topic.
     pub topics: BTreeMap<Arc<str>, TotalLag>,
+    /// The longest time for which a partition had waited for an open transaction, in ms.
+    pub transaction_wait_ms: i64,
 }
 
 /// The part of a group's lag history that its coordinator keeps in memory: the `LagHistoryChunk`s for the current time
@@ -102,6 +114,7 @@ pub struct GroupLagHistory {
     recent_totals: VecDeque<(i64, LagMeasurement)>,
     last_sample: GroupLagSample,
     progress: CommitProgress,
+    transaction_waits: TransactionWaits,
 }
 
 impl GroupLagHistory {
@@ -124,14 +137,26 @@ impl GroupLagHistory {
 
     /// Returns the lag trend of a group whose total lag at `now` is `current`. Pass the last sample, or a newer total.
     #[must_use]
-    pub fn trend(&self, now: Timestamp, current: &TotalLag, has_members: bool) -> LagTrend {
+    pub(crate) fn trend(
+        &self,
+        now: Timestamp,
+        current: &TotalLag,
+        has_members: bool,
+        transaction_wait_ms: i64,
+    ) -> LagTrend {
         let mut progress = self.progress;
-        progress.observe(now, current.position, current.lag.records);
+        progress.observe(now, current, has_members);
         LagTrend::new(
             self.recent_totals.iter().copied(),
-            current.lag,
-            progress.activity(now, has_members),
+            current,
+            progress.activity(now),
+            transaction_wait_ms,
         )
+    }
+
+    /// Returns the partitions that waited for an open transaction at the last sample.
+    pub(crate) fn transaction_waits(&self) -> &TransactionWaits {
+        &self.transaction_waits
     }
 
     /// Returns the history chunks whose time period has not ended yet, and to which samples are still being added.
@@ -146,6 +171,7 @@ impl GroupLagHistory {
         &mut self,
         now: Timestamp,
         topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>,
+        has_members: bool,
     ) -> Vec<LagHistoryChunk> {
         let minute = Self::epoch_minute(now);
         let due = self.roll_chunks(minute);
@@ -156,6 +182,7 @@ impl GroupLagHistory {
         let mut sample = GroupLagSample {
             sampled_at: now,
             topics: BTreeMap::new(),
+            transaction_wait_ms: self.transaction_waits.observe(now, topics),
         };
         for (topic, partitions) in topics {
             let mut topic_total = TotalLag::default();
@@ -164,7 +191,7 @@ impl GroupLagHistory {
             }
 
             for chunk in &mut self.open {
-                chunk.put_topic(minute, topic, topic_total.lag);
+                chunk.put_topic(minute, topic, topic_total.complete_lag());
             }
             if keeps_partitions {
                 self.record_partitions(now, topic, partitions);
@@ -175,9 +202,8 @@ impl GroupLagHistory {
         }
 
         self.last_sample = sample;
-        self.progress
-            .observe(now, total.position, total.lag.records);
-        self.push_recent(minute, total.lag);
+        self.progress.observe(now, &total, has_members);
+        self.push_recent(minute, total.complete_lag());
         due
     }
 

@@ -14,6 +14,7 @@ pub mod count;
 pub mod history;
 pub mod lag_request;
 mod level;
+mod progress;
 pub mod report;
 pub mod scan;
 pub mod trend;

@@ -71,7 +71,11 @@ pub fn summary_report(
     has_members: bool,
     may_know: &dyn Fn(&str) -> bool,
 ) -> Option<Value> {
-    let GroupLagSample { sampled_at, topics } = history.last_sample();
+    let GroupLagSample {
+        sampled_at,
+        topics,
+        transaction_wait_ms,
+    } = history.last_sample();
     let (last_minute, _) = history.recent_totals().last()?;
 
     let mut total = TotalLag::default();
@@ -88,7 +92,7 @@ pub fn summary_report(
     report.insert("at_ms".to_owned(), json!(sampled_at.0));
     report.insert("topics".to_owned(), Value::Array(topic_reports));
     if has_all_topics {
-        let trend = history.trend(*sampled_at, &total, has_members);
+        let trend = history.trend(*sampled_at, &total, has_members, *transaction_wait_ms);
         report.insert("trend".to_owned(), trend_to_json(&trend));
         report.insert("recent".to_owned(), recent_to_json(history, *last_minute));
     }
@@ -140,7 +144,8 @@ pub fn detailed_report(
         .iter()
         .map(|entry| partition_to_json(entry, now))
         .collect();
-    let trend = recent.trend(now, &total, has_members);
+    let transaction_wait_ms = longest_transaction_wait_ms(now, partitions, recent);
+    let trend = recent.trend(now, &total, has_members, transaction_wait_ms);
     let most_lagging = most_lagging_to_json(partitions, now);
     let series_reports = history.iter().map(series_to_json).collect();
 
@@ -151,6 +156,20 @@ pub fn detailed_report(
     report.insert("most_lagging".to_owned(), most_lagging);
     report.insert("history".to_owned(), Value::Array(series_reports));
     Value::Object(report)
+}
+
+fn longest_transaction_wait_ms(
+    now: Timestamp,
+    partitions: &[PartitionLagEntry<'_>],
+    recent: &GroupLagHistory,
+) -> i64 {
+    let waits = recent.transaction_waits();
+    let starts = partitions.iter().filter_map(|entry| {
+        let partition = usize::try_from(entry.partition).ok()?;
+        waits.waiting_since(now, entry.topic, partition, &entry.count)
+    });
+
+    starts.min().map_or(0, |since| now.0 - since.0)
 }
 
 fn partition_to_json(entry: &PartitionLagEntry<'_>, now: Timestamp) -> Value {
@@ -289,7 +308,7 @@ mod tests {
         let mut history = GroupLagHistory::default();
         for minute in 0..3 {
             let topics = BTreeMap::from([("rides".into(), vec![lag_for_committed_offset(40)])]);
-            history.record_sample(Timestamp(minute * 60_000), &topics);
+            history.record_sample(Timestamp(minute * 60_000), &topics, true);
         }
         let state_at = |committed| {
             let count = lag_for_committed_offset(committed);
@@ -316,7 +335,7 @@ mod tests {
         assert!(summary_report(&history, true, &|_| true).is_none());
         let topics = [("rides", 40), ("secret", 10)]
             .map(|(topic, committed)| (topic.into(), vec![lag_for_committed_offset(committed)]));
-        history.record_sample(Timestamp(60_000), &BTreeMap::from(topics));
+        history.record_sample(Timestamp(60_000), &BTreeMap::from(topics), true);
         let all =
             summary_report(&history, true, &|_| true).expect("the history should have a sample");
         assert_eq!(

@@ -3,7 +3,8 @@
 //! Only committed offsets show whether a group is stalled. Time lag does not: a group that works through records which
 //! were written in one burst has a time lag that grows by one second per second, like a group that consumes nothing.
 
-use types::Timestamp;
+use crate::history::{GroupLagHistory, TotalLag};
+use crate::progress::{ConsumerActivity, STALLED_AFTER_MS};
 
 /// Number of recent per-minute samples used.
 const WINDOW_MINUTES: usize = 10;
@@ -12,9 +13,6 @@ const MIN_SAMPLES: usize = 3;
 /// A group counts as keeping up if its oldest unread record is less than this many milliseconds old. The threshold
 /// allows for the delays caused by batching and by committing offsets.
 const KEEPING_UP_MAX_LAG_MS: u64 = 10_000;
-/// A group counts as stalled after this many milliseconds with lag and without committed progress. This is two sample
-/// intervals, less a margin for a late sample.
-const STALLED_AFTER_MS: i64 = 115_000;
 /// Lag counts as steady if it changes by less than this fraction per minute.
 const STEADY_MAX_CHANGE_PER_MINUTE: f64 = 0.002;
 /// A group counts as falling behind if its time lag grows by at least this many seconds per minute.
@@ -38,8 +36,20 @@ pub struct LagTrend {
 pub enum TrendDirection {
     /// Too few samples.
     Unknown,
+    /// The lag in some partitions is unknown, because their leaders are unavailable.
+    Incomplete {
+        /// The number of those partitions.
+        partitions: usize,
+    },
     /// Nothing is left to read.
     CaughtUp,
+    /// All unread records follow the start of an open transaction.
+    Waiting,
+    /// An open transaction keeps the group from reading on in some partition.
+    Blocked {
+        /// For how many seconds this has been observed.
+        seconds: f64,
+    },
     /// The unread records were written very recently.
     KeepingUp,
     /// The lag is shrinking.
@@ -56,88 +66,53 @@ pub enum TrendDirection {
         /// For how many seconds this has been observed.
         seconds: f64,
     },
-    /// The group has lag and no members, and has not recently committed progress. A consumer that assigns itself
+    /// The group has lag and no members, and does not keep committing progress. A consumer that assigns itself
     /// partitions is not a member, but commits.
     Abandoned,
 }
 
-/// Tracks when a group's committed offsets change.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CommitProgress {
-    position: Option<u64>,
-    /// When a change of the position was last observed.
-    changed_at: Option<Timestamp>,
-    /// Since when the group has had lag at its current position.
-    lagging_since: Option<Timestamp>,
-}
-
-/// The activity of a group's consumers.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ConsumerActivity {
-    has_members: bool,
-    has_recent_progress: bool,
-    /// For how long the group has had lag without committed progress, in ms.
-    lagging_without_progress_ms: i64,
-}
-
-impl CommitProgress {
-    /// Records a group's position and its lag in records, which is `None` if unknown.
-    pub(crate) fn observe(&mut self, now: Timestamp, position: u64, lag_records: Option<u64>) {
-        let Some(lag_records) = lag_records else {
-            self.lagging_since = None;
-            return;
-        };
-
-        if let Some(previous) = self.position
-            && previous != position
-        {
-            self.changed_at = Some(now);
-            self.lagging_since = None;
-        }
-        self.position = Some(position);
-
-        if lag_records > 0 {
-            self.lagging_since = Some(self.lagging_since.unwrap_or(now).min(now));
-        } else {
-            self.lagging_since = None;
-        }
-    }
-
-    pub(crate) fn activity(&self, now: Timestamp, has_members: bool) -> ConsumerActivity {
-        ConsumerActivity {
-            has_members,
-            has_recent_progress: self
-                .changed_at
-                .is_some_and(|at| now.0 - at.0 < STALLED_AFTER_MS),
-            lagging_without_progress_ms: self.lagging_since.map_or(0, |since| now.0 - since.0),
-        }
-    }
-}
-
 impl TrendDirection {
-    /// Classifies a group's lag. The slopes are per minute, and `None` if there are too few samples.
-    fn classify(
-        current: LagMeasurement,
+    /// Returns the direction if the group's current state determines it, whatever its earlier samples are.
+    fn of_current_state(
+        total: &TotalLag,
         activity: ConsumerActivity,
-        records_slope: Option<f64>,
-        seconds_slope: Option<f64>,
-    ) -> TrendDirection {
-        let lag_records = match current.records {
-            None => return TrendDirection::Unknown,
-            Some(0) => return TrendDirection::CaughtUp,
-            Some(records) => records as f64,
-        };
-
-        // A consumer with manually assigned partitions is not a member, but it does commit.
-        if !activity.has_members && !activity.has_recent_progress {
-            return TrendDirection::Abandoned;
+        transaction_wait_ms: i64,
+    ) -> Option<TrendDirection> {
+        let has_lag = total.lag.records.is_some_and(|records| records > 0);
+        if has_lag && !activity.has_consumers {
+            return Some(TrendDirection::Abandoned);
         }
         // Only committed offsets show a stall. The time lag also grows by one second per second while a
         // group works through records that were written in one burst.
         if activity.lagging_without_progress_ms >= STALLED_AFTER_MS {
             let seconds = activity.lagging_without_progress_ms as f64 / 1e3;
-            return TrendDirection::Stalled { seconds };
+            return Some(TrendDirection::Stalled { seconds });
         }
+        if transaction_wait_ms >= STALLED_AFTER_MS {
+            let seconds = transaction_wait_ms as f64 / 1e3;
+            return Some(TrendDirection::Blocked { seconds });
+        }
+        if total.unreachable_partitions > 0 {
+            let partitions = total.unreachable_partitions;
+            return Some(TrendDirection::Incomplete { partitions });
+        }
+
+        match total.lag.records {
+            Some(0) if total.unstable_offsets > 0 => Some(TrendDirection::Waiting),
+            Some(0) => Some(TrendDirection::CaughtUp),
+            Some(_) | None => None,
+        }
+    }
+
+    /// Classifies the lag of a group that consumes. The slopes are per minute, and `None` if there are too few samples.
+    fn of_slopes(
+        current: LagMeasurement,
+        records_slope: Option<f64>,
+        seconds_slope: Option<f64>,
+    ) -> TrendDirection {
+        let Some(lag_records) = current.records.map(|records| records as f64) else {
+            return TrendDirection::Unknown;
+        };
         if let Some(time_lag_ms) = current.time_lag_ms
             && time_lag_ms < KEEPING_UP_MAX_LAG_MS
         {
@@ -171,7 +146,9 @@ impl TrendDirection {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            TrendDirection::Unknown => "unknown",
+            TrendDirection::Unknown | TrendDirection::Incomplete { .. } => "unknown",
+            TrendDirection::Waiting => "waiting",
+            TrendDirection::Blocked { .. } => "blocked",
             TrendDirection::CaughtUp => "caught_up",
             TrendDirection::KeepingUp => "keeping_up",
             TrendDirection::CatchingUp { .. } => "catching_up",
@@ -185,11 +162,16 @@ impl TrendDirection {
 
 impl LagTrend {
     /// Computes the trend from (minute, lag) samples, oldest first, and from the group's current lag and activity.
+    /// `transaction_wait_ms` is the longest time for which one of its partitions has waited for an open transaction.
     pub(crate) fn new(
         samples: impl DoubleEndedIterator<Item = (i64, LagMeasurement)>,
-        current: LagMeasurement,
+        current: &TotalLag,
         activity: ConsumerActivity,
+        transaction_wait_ms: i64,
     ) -> LagTrend {
+        let first_minute = activity.rewound_at.map(GroupLagHistory::epoch_minute);
+        let samples =
+            samples.filter(|(minute, _)| first_minute.is_none_or(|first| *minute >= first));
         let mut window: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         window.reverse();
 
@@ -203,8 +185,12 @@ impl LagTrend {
             .filter_map(|(minute, lag)| Some((*minute, lag.time_lag_ms? as f64 / 1e3)));
         let seconds_slope = least_squares_slope(time_lags);
 
+        let direction = TrendDirection::of_current_state(current, activity, transaction_wait_ms)
+            .unwrap_or_else(|| {
+                TrendDirection::of_slopes(current.lag, records_slope, seconds_slope)
+            });
         LagTrend {
-            direction: TrendDirection::classify(current, activity, records_slope, seconds_slope),
+            direction,
             records_per_minute: records_slope.unwrap_or(0.0),
             lag_seconds_per_minute: seconds_slope.unwrap_or(0.0),
         }
@@ -215,7 +201,18 @@ impl LagTrend {
     pub fn describe(&self) -> String {
         match self.direction {
             TrendDirection::Unknown => "has no trend yet".to_owned(),
+            TrendDirection::Incomplete { partitions } => {
+                let plural_suffix = if partitions == 1 { "" } else { "s" };
+                format!("has an unknown lag in {partitions} partition{plural_suffix}")
+            }
             TrendDirection::CaughtUp => "is caught up".to_owned(),
+            TrendDirection::Waiting => "is waiting for an open transaction".to_owned(),
+            TrendDirection::Blocked { seconds } => {
+                format!(
+                    "has been blocked by an open transaction for {}",
+                    format_duration(seconds)
+                )
+            }
             TrendDirection::KeepingUp => "is keeping up".to_owned(),
             TrendDirection::CatchingUp { seconds } => {
                 format!("will catch up in about {}", format_duration(seconds))
@@ -296,7 +293,17 @@ pub struct LagMeasurement {
 
 #[cfg(test)]
 mod tests {
-    use super::{CommitProgress, LagMeasurement, LagTrend, Timestamp, format_duration};
+    use super::{LagMeasurement, LagTrend, TotalLag, format_duration};
+    use crate::progress::CommitProgress;
+    use types::Timestamp;
+
+    fn total(position: u64, lag: LagMeasurement) -> TotalLag {
+        TotalLag {
+            lag,
+            position,
+            ..TotalLag::default()
+        }
+    }
 
     /// A value as (initial value, change per minute).
     type Linear = (i64, i64);
@@ -317,15 +324,16 @@ mod tests {
         for minute in 0..minutes {
             progress.observe(
                 Timestamp(minute * 60_000),
-                at(committed, minute).unwrap(),
-                lag(minute).records,
+                &total(at(committed, minute).unwrap(), lag(minute)),
+                has_members,
             );
         }
-        let activity = progress.activity(Timestamp((minutes - 1) * 60_000), has_members);
+        let activity = progress.activity(Timestamp((minutes - 1) * 60_000));
         LagTrend::new(
             (0..minutes).map(|minute| (minute, lag(minute))),
-            lag(minutes - 1),
+            &total(0, lag(minutes - 1)),
             activity,
+            0,
         )
         .describe()
     }
@@ -406,11 +414,16 @@ mod tests {
     #[test]
     fn idle_time_without_lag_does_not_count_as_stalled() {
         let mut progress = CommitProgress::default();
-        progress.observe(Timestamp(0), 7, Some(0));
-        progress.observe(Timestamp(600_000), 7, Some(1));
+        for (time_ms, records) in [(0, 0), (600_000, 1)] {
+            let lag = LagMeasurement {
+                records: Some(records),
+                time_lag_ms: None,
+            };
+            progress.observe(Timestamp(time_ms), &total(7, lag), true);
+        }
         assert_eq!(
             progress
-                .activity(Timestamp(600_000), true)
+                .activity(Timestamp(600_000))
                 .lagging_without_progress_ms,
             0
         );

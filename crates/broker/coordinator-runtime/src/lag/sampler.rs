@@ -295,7 +295,8 @@ impl SamplerState {
         }
 
         let history = shard.groups.entry(Arc::clone(&group.id)).or_default();
-        for chunk in &history.record_sample(now, topics) {
+        let has_members = group.lag_view.members > 0;
+        for chunk in &history.record_sample(now, topics, has_members) {
             let record = chunk.to_record(&group.id);
             self.buffered_records.push_back((group.shard, record));
         }
@@ -486,8 +487,8 @@ mod tests {
     #[test]
     fn chunk_that_awaits_its_write_is_part_of_the_history() {
         let mut history = GroupLagHistory::default();
-        history.record_sample(Timestamp(0), &BTreeMap::new());
-        let closed = history.record_sample(Timestamp(11 * 60_000), &BTreeMap::new());
+        history.record_sample(Timestamp(0), &BTreeMap::new(), true);
+        let closed = history.record_sample(Timestamp(11 * 60_000), &BTreeMap::new(), true);
         assert!(!closed.is_empty());
 
         let histories = GroupLagHistories::default();

@@ -86,7 +86,7 @@ fn history_can_be_queried_per_minute_and_per_hour() {
         )]);
         log.write(
             history
-                .record_sample(Timestamp(now), &sample)
+                .record_sample(Timestamp(now), &sample, true)
                 .iter()
                 .map(|chunk| chunk.to_record("g")),
         );
@@ -145,7 +145,7 @@ fn log_retains_at_most_one_month() {
         let sample = lags_by_topic(&[("rides", vec![partition_lag(3, 100, now)])]);
         log.write(
             history
-                .record_sample(Timestamp(now), &sample)
+                .record_sample(Timestamp(now), &sample, true)
                 .iter()
                 .map(|chunk| chunk.to_record("g")),
         );
@@ -174,7 +174,7 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     for minute in 0..34 {
         log.write(
             first
-                .record_sample(Timestamp(at(minute)), &sample(minute))
+                .record_sample(Timestamp(at(minute)), &sample(minute), true)
                 .iter()
                 .map(|chunk| chunk.to_record("g")),
         );
@@ -187,7 +187,7 @@ fn new_coordinator_continues_lag_history_of_previous_coordinator() {
     for minute in 36..72 {
         log.write(
             second
-                .record_sample(Timestamp(at(minute)), &sample(minute))
+                .record_sample(Timestamp(at(minute)), &sample(minute), true)
                 .iter()
                 .map(|chunk| chunk.to_record("g")),
         );
@@ -225,6 +225,7 @@ fn invalid_chunk_records_are_skipped() {
         history.record_sample(
             Timestamp(DAY_START_MS),
             &lags_by_topic(&[("rides", vec![partition_lag(3, 100, DAY_START_MS)])]),
+            true,
         );
         history.open_chunks()[2].clone()
     };
@@ -290,7 +291,7 @@ fn encoded_lag_history_takes_at_most_two_bytes_per_sample() {
         });
         log.write(
             history
-                .record_sample(Timestamp(now), &sample.collect())
+                .record_sample(Timestamp(now), &sample.collect(), true)
                 .iter()
                 .map(|chunk| chunk.to_record("group")),
         );
