@@ -450,7 +450,7 @@ impl Client {
         if !metadata.brokers.contains_key(&node) {
             let known: Vec<String> = metadata.brokers.keys().map(i32::to_string).collect();
             return Err(Error::Invalid(format!(
-                "broker {node} does not exist; the cluster has brokers {}",
+                "broker {node} is offline or does not exist; the online brokers are {}",
                 known.join(", ")
             )));
         }

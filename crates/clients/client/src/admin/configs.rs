@@ -570,7 +570,10 @@ mod tests {
                 let reason = error
                     .expect_err("an unknown broker should be rejected")
                     .to_string();
-                assert_eq!(reason, "broker 9 does not exist; the cluster has brokers 1");
+                assert_eq!(
+                    reason,
+                    "broker 9 is offline or does not exist; the online brokers are 1"
+                );
                 assert_eq!(started.elapsed(), std::time::Duration::ZERO);
             },
         )
