@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The published crates that the starter project uses: the client and streams libraries and their dependencies.
-const STARTER_PROJECT_CRATES: [&str; 12] = [
+const STARTER_PROJECT_CRATES: [&str; 13] = [
     "thalweg-auth",
     "thalweg-authorizer",
     "thalweg-channel",
@@ -17,6 +17,7 @@ const STARTER_PROJECT_CRATES: [&str; 12] = [
     "thalweg-record",
     "thalweg-streams",
     "thalweg-streams-dsl",
+    "thalweg-text-file",
     "thalweg-tls",
     "thalweg-types",
 ];
