@@ -4,7 +4,7 @@
 
 use super::schema::{Field, MAX_DEPTH, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of reported incompatibilities. Without a limit, a type that is used in many places would have its
 /// incompatibilities repeated for every use.
@@ -144,9 +144,11 @@ impl CompatibilityChecker<'_> {
                     fields: written, ..
                 },
             ) => {
+                let written: BTreeMap<&String, &Field> =
+                    written.iter().map(|field| (&field.name, field)).collect();
                 for (index, field) in fields.iter().enumerate() {
                     let field_path = child_path(&child_path(path, "fields"), index);
-                    self.check_field(field, written, &field_path);
+                    self.check_field(field, &written, &field_path);
                 }
             }
             (
@@ -169,6 +171,7 @@ impl CompatibilityChecker<'_> {
 
     /// Checks that the reader's enum has every symbol of the writer's.
     fn check_symbols(&mut self, symbols: &[String], written: &[String], path: &str) {
+        let symbols: BTreeSet<&String> = symbols.iter().collect();
         let missing: Vec<&str> = written
             .iter()
             .filter(|symbol| !symbols.contains(symbol))
@@ -203,10 +206,9 @@ impl CompatibilityChecker<'_> {
     }
 
     /// Checks that a reader field has exactly one compatible writer field, by name or alias, or else a default.
-    fn check_field(&mut self, field: &Field, writers: &[Field], path: &str) {
-        let mut candidates = writers
-            .iter()
-            .filter(|writer| writer.name == field.name || field.aliases.contains(&writer.name));
+    fn check_field(&mut self, field: &Field, writers: &BTreeMap<&String, &Field>, path: &str) {
+        let names: BTreeSet<&String> = field.aliases.iter().chain([&field.name]).collect();
+        let mut candidates = names.iter().filter_map(|name| writers.get(name));
 
         let Some(writer) = candidates.next() else {
             if field.default.is_none() {

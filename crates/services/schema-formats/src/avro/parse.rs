@@ -3,7 +3,7 @@
 use super::schema::{Field, Name, NamedType, NamedTypeBody, Schema, TypeKind, TypeNode};
 use crate::parsing::{ReferencedSchema, ValidationError};
 use serde_json::{Map, Value as Json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Attribute names that Avro reserves in type definitions. If one of them appears on a type to which it does not apply,
 /// the parser drops the attribute.
@@ -239,6 +239,7 @@ impl Parser {
         };
 
         let mut fields: Vec<Field> = Vec::with_capacity(items.len());
+        let mut names = BTreeSet::new();
         for item in items {
             let Json::Object(item) = item else {
                 return Err(ParseError::Field(format!(
@@ -247,7 +248,7 @@ impl Parser {
             };
 
             let field = self.parse_field(item, space)?;
-            if fields.iter().any(|other| other.name == field.name) {
+            if !names.insert(field.name.clone()) {
                 return Err(ParseError::Field(format!(
                     "Duplicate field {} in record",
                     field.name
@@ -286,7 +287,7 @@ impl Parser {
 
 /// Rejects a union that directly contains another union, or the same type twice.
 fn check_union_branches(branches: &[TypeNode]) -> Result<(), ValidationError> {
-    let mut seen = Vec::with_capacity(branches.len());
+    let mut seen = BTreeSet::new();
 
     for branch in branches {
         let name = match &branch.kind {
@@ -294,12 +295,11 @@ fn check_union_branches(branches: &[TypeNode]) -> Result<(), ValidationError> {
             TypeKind::Named(index) => format!("type {index}"),
             other => format!("{:?}", std::mem::discriminant(other)),
         };
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             return Err(ValidationError(
                 "Duplicate in union: each type may appear only once".to_owned(),
             ));
         }
-        seen.push(name);
     }
 
     Ok(())
@@ -378,9 +378,10 @@ fn parse_enum(object: &Object) -> Result<NamedTypeBody, ValidationError> {
     }
 
     let symbols = string_list(object, "symbols")?;
-    for (index, symbol) in symbols.iter().enumerate() {
+    let mut seen = BTreeSet::new();
+    for symbol in &symbols {
         check_name(symbol)?;
-        if symbols[..index].contains(symbol) {
+        if !seen.insert(symbol) {
             return Err(ValidationError(format!("Duplicate enum symbol: {symbol}")));
         }
     }
