@@ -34,6 +34,21 @@ enum WriteError {
     Read(RegistryError),
 }
 
+/// A record exceeds the size limit of the producer or the topic, so that a retry would fail too.
+struct TooLarge(Error);
+
+impl TooLarge {
+    fn into_reply(self) -> ChangeResult {
+        let message = format!(
+            "the change is too large to store in {SCHEMAS_TOPIC}: {}. Split a large schema into several that \
+             reference each other",
+            self.0
+        );
+
+        Err(RegistryError::new(42209, message))
+    }
+}
+
 /// Starts the tasks that consume the topic and write changes.
 pub(crate) fn open_topic(client: client::Client) -> Arc<SchemasTopic> {
     let (change_sender, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
@@ -88,14 +103,39 @@ struct Writer {
 }
 
 impl Writer {
-    /// Writes changes, and retries with a new producer until [`REQUEST_TIMEOUT`] has passed.
+    /// Writes changes in one transaction. If one of them is too large, writes each on its own, so that only it fails.
     async fn write_changes(&mut self, changes: &[RegistryChange]) -> Vec<ChangeResult> {
+        if changes.len() > 1
+            && let Ok(replies) = self.write_with_retries(changes).await
+        {
+            return replies;
+        }
+
+        let mut replies = Vec::with_capacity(changes.len());
+        for change in changes.chunks(1) {
+            match self.write_with_retries(change).await {
+                Ok(reply) => replies.extend(reply),
+                Err(too_large) => replies.push(too_large.into_reply()),
+            }
+        }
+        replies
+    }
+
+    /// Writes changes, and retries with a new producer until [`REQUEST_TIMEOUT`] has passed.
+    async fn write_with_retries(
+        &mut self,
+        changes: &[RegistryChange],
+    ) -> Result<Vec<ChangeResult>, TooLarge> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut longest_pause_ms = INITIAL_BACKOFF_MS;
 
         loop {
             let reason = match self.try_write(changes).await {
-                Ok(replies) => return replies,
+                Ok(replies) => return Ok(replies),
+                Err(WriteError::Produce(error)) if is_too_large(&error) => {
+                    self.abort_transaction().await;
+                    return Err(TooLarge(error));
+                }
                 Err(reason) => reason,
             };
 
@@ -107,7 +147,7 @@ impl Writer {
                     50001,
                     format!("failed to write the change to {SCHEMAS_TOPIC}: {reason}"),
                 );
-                return vec![Err(error); changes.len()];
+                return Ok(vec![Err(error); changes.len()]);
             }
 
             tracing::debug!(
@@ -118,6 +158,16 @@ impl Writer {
             let pause_ms = self.rng.next_u64() % longest_pause_ms;
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             longest_pause_ms = MAX_BACKOFF_MS.min(2 * longest_pause_ms);
+        }
+    }
+
+    /// Aborts the open transaction, which would hold back the topic's readers until it times out.
+    async fn abort_transaction(&mut self) {
+        if let Some(producer) = &self.producer
+            && producer.abort().await.is_err()
+        {
+            // The next producer aborts the transaction when it acquires the transactional ID.
+            self.producer = None;
         }
     }
 
@@ -199,6 +249,13 @@ impl Writer {
         producer.commit().await?;
         Ok(last_offset)
     }
+}
+
+fn is_too_large(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge)
+    )
 }
 
 /// Creates the transactional producer, which fences all other registry instances.
