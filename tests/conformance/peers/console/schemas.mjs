@@ -219,6 +219,11 @@ async function evolving() {
   await click("Register");
   await toast(/version 3 of customers-value/);
   ensure(thalweg(["schema", "show", "customers-value"]).includes("tier"), "the version was not registered");
+  await page.goto(`${base}/schemas/customers-value?version=1`);
+  await click("New version");
+  await click("Review");
+  await waitForText(/already version 1.*version 3 stays the latest/);
+  await click("Cancel");
   await click("Edit compatibility");
   await choose("Compatibility level", "");
   await click("Save");

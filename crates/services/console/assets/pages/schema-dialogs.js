@@ -61,8 +61,16 @@ export function schemaForm(page, initial) {
   };
 }
 
+/** Explains why a schema that the subject already has as version `existing` cannot become a new version. */
+function existingNotice({ existing, latest }) {
+  if (existing === latest) return `This schema is already the latest version, ${latest}.`;
+  return `This schema is already version ${existing}. Registering it again changes nothing: version ${latest} stays the latest. `
+    + `To roll back, delete the versions after ${existing}.`;
+}
+
 /** Renders the result of a compatibility check. */
-export function checkResult({ compatibility, latest, conflict }) {
+export function checkResult({ compatibility, latest, existing, conflict }) {
+  if (existing !== null) return callout("info", existingNotice({ existing, latest }));
   if (conflict) {
     return callout("bad", h("strong", null, `Not compatible with version ${conflict.version} under ${compatibility}`), reasonList(conflict.reasons));
   }
@@ -83,6 +91,7 @@ export function openRegisterDialog(page, name, initial = { type: "AVRO", text: "
     fields: () => [!name && field("Subject", h("input", { name: "subject", required: true, pattern: ".*\\S.*", autofocus: true }), hint), form.view()],
     review: async (values) => {
       const result = await post(subjectApi(subjectOf(values), "check"), form.body());
+      if (result.existing !== null) throw new Error(existingNotice(result));
       if (result.conflict) throw new Error(`Not ${result.compatibility} compatible with version ${result.conflict.version}: ${result.conflict.reasons.join("; ")}`);
       return [checkResult(result), `Producers that use the latest version of ${subjectOf(values)} will write with this schema.`];
     },

@@ -159,7 +159,8 @@ function checkTab(page, name) {
     if (!outcome) return emptyState({ icon: "Scale", title: "Not checked yet", text: "Edit or paste a schema, then check it. Nothing is registered." });
     if (outcome.errorMessage) return callout("bad", outcome.errorMessage);
     const register = button("Register as new version", { icon: "Plus", onclick: () => openRegisterDialog(page, data.name, state.form.model) });
-    return [checkResult(outcome), !outcome.conflict && isWritable(page, data) && data.can_register && h("div.actions", null, register)];
+    const isNewVersion = !outcome.conflict && outcome.existing === null;
+    return [checkResult(outcome), isNewVersion && isWritable(page, data) && data.can_register && h("div.actions", null, register)];
   };
   return (data) => {
     state.form ??= schemaForm(page, editableCopy(data));

@@ -23,6 +23,8 @@ pub(super) const FOREIGN_REGISTRY: &str = "Another schema registry manages the _
 struct CompatibilityCheck {
     compatibility: &'static str,
     latest: Option<i32>,
+    /// The version that already has the schema. Registering it then adds no version.
+    existing: Option<i64>,
     conflict: Option<Conflict>,
 }
 
@@ -64,11 +66,14 @@ impl SchemaRequest {
             reasons: conflict.readable_messages(),
         });
 
+        let existing = self.state.lookup_schema(&subject, &schema, false, false);
+
         let subject = self.state.resolve_alias(&subject);
         let latest = self.state.live_versions(&subject).next_back();
         Ok(ok_json_response(&CompatibilityCheck {
             compatibility: self.state.compatibility_level(Some(&subject)).name(),
             latest: latest.map(|latest| latest.version),
+            existing: existing.ok().and_then(|found| found["version"].as_i64()),
             conflict,
         }))
     }
