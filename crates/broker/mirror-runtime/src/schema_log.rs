@@ -111,7 +111,7 @@ impl SchemaLog {
                 return ControlFlow::Break(());
             }
 
-            self.state.apply(key, record.value, record.timestamp);
+            self.state.replay(record);
             ControlFlow::Continue(())
         })?;
 

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, StatusCode, Uri};
-use schema_formats::registry::{Guid, VersionSelector};
+use schema_formats::registry::{Guid, RuleSet, VersionSelector, WriteRule};
 use schema_formats::rest::percent_encode;
 use schema_formats::{ReferencedSchema, Schema, SchemaType};
 use serde::Deserialize;
@@ -42,10 +42,19 @@ pub struct RegistryClient {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct SchemaResponse {
     pub(crate) id: Option<i32>,
-    schema: Option<String>,
+    pub(crate) schema: Option<String>,
     schema_type: Option<String>,
     #[serde(default)]
     references: Vec<SchemaReference>,
+    #[serde(default)]
+    rule_set: Value,
+}
+
+impl SchemaResponse {
+    /// Returns the first rule that a writer of this schema would have to run.
+    pub(crate) fn write_rule(&self) -> Option<WriteRule> {
+        RuleSet::from_json(&self.rule_set)?.write_rule()
+    }
 }
 
 #[derive(Deserialize)]
@@ -235,6 +244,7 @@ impl RegistryClient {
             .await?;
 
         Schema::parse(kind, &text, &imports)
+            .map(|schema| schema.with_rules(RuleSet::from_json(&version.rule_set).as_ref()))
             .map_err(|error| self.request_error(path, RequestFailure::InvalidSchema(error)))
     }
 

@@ -186,7 +186,10 @@ impl Shared {
         let (status, body) = response.map_err(|error| unavailable(&error))?;
 
         let error = match self.client.parse_response(&path, status, &body) {
-            Ok(SchemaResponse { id: Some(id), .. }) => return Ok(id),
+            Ok(version @ SchemaResponse { id: Some(id), .. }) => {
+                self.check_writable(subject, id, &version).await?;
+                return Ok(id);
+            }
             Ok(_) => self.client.request_error(&path, RequestFailure::MissingId),
             Err(error) => error,
         };
@@ -203,6 +206,29 @@ impl Shared {
         }
 
         Err(SerdeError::Unavailable(message))
+    }
+
+    /// Fails if the subject has given the schema a rule that applies on write, because the serdes run no rules.
+    async fn check_writable(
+        &self,
+        subject: &str,
+        id: i32,
+        version: &SchemaResponse,
+    ) -> Result<(), SerdeError> {
+        // Some registries respond to a registration with only the ID.
+        let write_rule = if version.schema.is_some() {
+            version.write_rule()
+        } else {
+            let schema = self.fetch_schema(SchemaRef::Id(id)).await?;
+            schema.check_writable().err()
+        };
+
+        match write_rule {
+            Some(rule) => Err(SerdeError::Misconfigured(format!(
+                "cannot write with schema {id} of subject {subject}: {rule}"
+            ))),
+            None => Ok(()),
+        }
     }
 }
 

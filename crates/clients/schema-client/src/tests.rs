@@ -246,7 +246,7 @@ fn schema_is_only_looked_up_if_registration_is_disabled() {
     let responses = [
         (404, "<html>no backend</html>"),
         (404, r#"{"error_code":40401,"message":"Subject not found"}"#),
-        (200, r#"{"id":7}"#),
+        (200, r#"{"id":7,"schema":"\"long\""}"#),
     ];
 
     let requests = with_responses("auto.register.schemas=false", &responses, |registry| {
@@ -263,6 +263,23 @@ fn schema_is_only_looked_up_if_registration_is_disabled() {
     });
 
     assert_eq!(requests, ["POST /subjects/topic-value HTTP/1.1"; 3]);
+}
+
+#[test]
+fn schema_with_a_write_rule_is_refused() {
+    let version =
+        r#"{"id":7,"schema":"\"long\"","ruleSet":{"domainRules":[{"name":"encrypt-pii"}]}}"#;
+    let responses = [(200, version), (200, r#"{"id":7}"#), (200, version)];
+
+    with_responses("", &responses, |registry| {
+        let serde = AvroSerde::new(registry, r#""long""#).unwrap();
+
+        for _ in 0..2 {
+            let outcome = write(&serde, &5);
+            let names_rule = matches!(&outcome, Err(SerdeError::Misconfigured(message)) if message.contains("encrypt-pii"));
+            assert!(names_rule, "{outcome:?}");
+        }
+    });
 }
 
 #[test]

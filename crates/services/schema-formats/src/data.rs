@@ -3,7 +3,7 @@
 use crate::avro::{JsonForm, Value};
 use crate::memory_budget::MemoryBudget;
 use crate::parsing::ValidationError;
-use crate::registry::{Guid, RegistryState, SchemaVersion};
+use crate::registry::{DEFAULT_CONTEXT, Guid, RegistryState, SchemaVersion, WriteRule, context_of};
 use crate::sample_budget::SampleBudget;
 use crate::schema::Schema;
 use crate::wire_format;
@@ -42,8 +42,10 @@ impl Schema {
     /// Encodes JSON with this schema. For Protobuf, the data is encoded as the schema's first message type.
     ///
     /// # Errors
-    /// Returns an error if the JSON does not match the schema.
+    /// Returns an error if the JSON does not match the schema, or the schema has a write rule.
     pub fn encode(&self, json: &Json, form: JsonForm) -> Result<Vec<u8>, ValidationError> {
+        self.check_writable()?;
+
         match self {
             // Encode with the schema, which applies a logical type such as `decimal`, and remove the length prefix.
             Schema::Avro(schema) if schema.is_plain_bytes() => {
@@ -70,12 +72,14 @@ impl Schema {
     /// the message type, and the result starts with them. JSON Schema data keeps its text, and so every digit.
     ///
     /// # Errors
-    /// Returns an error if the text is not JSON or does not match the schema.
+    /// Returns an error if the text is not JSON or does not match the schema, or the schema has a write rule.
     pub fn encode_json_text(
         &self,
         text: &[u8],
         message: &[usize],
     ) -> Result<Vec<u8>, ValidationError> {
+        self.check_writable()?;
+
         let json = serde_json::from_slice(text)
             .map_err(|error| ValidationError(format!("invalid JSON: {error}")))?;
 
@@ -122,6 +126,12 @@ impl Schema {
             Schema::Protobuf(schema) => crate::protobuf::sample(schema, message, budget),
         };
         sample.unwrap_or_default()
+    }
+}
+
+impl From<WriteRule> for ValidationError {
+    fn from(rule: WriteRule) -> ValidationError {
+        ValidationError(rule.to_string())
     }
 }
 
@@ -176,7 +186,7 @@ impl SchemaRecordDecoder {
         if let Some((guid, indexes)) = header.and_then(wire_format::split_header_guid) {
             let id = self
                 .id_for_guid(guid)
-                .ok_or_else(|| ValidationError(format!("schema {guid} is not registered")))?;
+                .ok_or_else(|| self.unknown_guid_error(guid))?;
             return Ok(Some((self.schema(id)?, [indexes, bytes].concat())));
         }
 
@@ -191,10 +201,17 @@ impl SchemaRecordDecoder {
     }
 
     fn id_for_guid(&self, guid: Guid) -> Option<i32> {
-        self.state
-            .schema_by_guid(&guid.to_string())
-            .ok()
-            .map(|(version, _)| version.id)
+        let (version, _) = self.state.schema_by_guid(&guid.to_string()).ok()?;
+
+        // Each context counts its own IDs, so the ID of another context would select an unrelated schema.
+        (context_of(&version.subject) == DEFAULT_CONTEXT).then_some(version.id)
+    }
+
+    fn unknown_guid_error(&self, guid: Guid) -> ValidationError {
+        match self.state.schema_by_guid(&guid.to_string()) {
+            Ok(_) => ValidationError(format!("schema {guid} is not in the default context")),
+            Err(_) => ValidationError(format!("schema {guid} is not registered")),
+        }
     }
 
     fn schema(&mut self, id: i32) -> Result<Arc<Schema>, ValidationError> {

@@ -29,7 +29,10 @@ impl Schema {
             documents.push(Document::parse(&import.name, &import.text)?);
         }
 
-        let schema = Schema { documents };
+        let schema = Schema {
+            documents,
+            write_rule: None,
+        };
         shape::check_well_formed(&schema)?;
         Ok(schema)
     }

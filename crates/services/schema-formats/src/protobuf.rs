@@ -11,6 +11,7 @@ mod sample;
 mod well_known;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
+use crate::registry::WriteRule;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 pub(crate) use compatibility::find_incompatibilities;
@@ -24,6 +25,9 @@ use serde_json::Value as Json;
 const ROOT_FILE_NAME: &str = "default";
 /// Maximum number of nested fields that an error message names. Each level decodes its part of the data again.
 const MAX_ERROR_PATH_DEPTH: usize = 8;
+/// The reason for rejecting a file that declares an edition. Neither the parser nor the descriptor pool knows them.
+const EDITIONS_UNSUPPORTED: &str =
+    "Protobuf editions are not supported; declare `syntax = \"proto3\"` or `\"proto2\"` instead";
 
 /// A Protobuf schema, together with the files that it imports.
 #[derive(Clone, Debug)]
@@ -31,6 +35,7 @@ pub struct Schema {
     /// The file descriptor as parsed, before its type names are resolved.
     file: FileDescriptorProto,
     root_file: FileDescriptor,
+    pub(crate) write_rule: Option<WriteRule>,
 }
 
 impl Schema {
@@ -59,7 +64,11 @@ impl Schema {
         let root_file = pool
             .get_file_by_name(ROOT_FILE_NAME)
             .ok_or_else(|| ValidationError("the schema is empty".to_owned()))?;
-        Ok(Schema { file, root_file })
+        Ok(Schema {
+            file,
+            root_file,
+            write_rule: None,
+        })
     }
 
     /// Returns the text as Confluent Schema Registry stores it.
@@ -227,6 +236,10 @@ fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto
     {
         let file = FileDescriptorProto::decode(bytes.as_slice())
             .map_err(|error| ValidationError(error.to_string()))?;
+        if file.syntax() == "editions" {
+            return Err(ValidationError(EDITIONS_UNSUPPORTED.to_owned()));
+        }
+
         return Ok(FileDescriptorProto {
             name: Some(name.to_owned()),
             source_code_info: None,
@@ -234,8 +247,13 @@ fn parse_file_descriptor(source: &str, name: &str) -> Result<FileDescriptorProto
         });
     }
 
-    protox_parse::parse(name, source)
-        .map_err(|error| ValidationError(format!("{error}{}", error_position(&error, source))))
+    protox_parse::parse(name, source).map_err(|error| {
+        if error.span().and_then(|span| source.get(span)) == Some("edition") {
+            return ValidationError(EDITIONS_UNSUPPORTED.to_owned());
+        }
+
+        ValidationError(format!("{error}{}", error_position(&error, source)))
+    })
 }
 
 /// Formats an error's line and column, as compilers do.

@@ -13,14 +13,17 @@ mod delete;
 mod diff;
 mod error;
 mod guid;
+mod highest_ids;
 mod id_assignment;
 mod id_range;
 mod merge;
 mod metadata;
 mod mode;
+mod new_schema;
 mod record;
 mod reference;
 mod register;
+mod rules;
 mod settings;
 mod state;
 mod stored_association;
@@ -39,9 +42,11 @@ pub use id_range::IdRange;
 pub use merge::{SubjectOwner, VersionMatch};
 pub use metadata::SchemaMetadata;
 pub use mode::Mode;
-pub use record::{ChangePlan, Record};
+pub use new_schema::NewSchema;
+pub use record::{ChangePlan, Record, is_lost_write};
 pub use reference::Reference;
-pub use register::{CanonicalSchema, NewSchema};
+pub use register::CanonicalSchema;
+pub use rules::{RuleSet, WriteRule};
 pub use state::RegistryState;
 pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, is_context, qualify, topic_of};
 pub use version::{SchemaVersion, VersionSelector};
@@ -141,6 +146,17 @@ impl RegistryState {
     /// # Errors
     /// Returns an error if the change is rejected.
     pub fn plan_change(&self, change: &RegistryChange) -> Result<ChangePlan, RegistryError> {
+        let mut plan = self.plan_requested_records(change)?;
+
+        if !plan.records.is_empty() {
+            let kept_ids = highest_ids::records_to_keep_ids(self, &plan.records);
+            plan.records.extend(kept_ids);
+        }
+
+        Ok(plan)
+    }
+
+    fn plan_requested_records(&self, change: &RegistryChange) -> Result<ChangePlan, RegistryError> {
         match change {
             RegistryChange::Register {
                 subject,
@@ -181,5 +197,7 @@ impl RegistryState {
     }
 }
 
+#[cfg(test)]
+mod test_registry;
 #[cfg(test)]
 mod tests;

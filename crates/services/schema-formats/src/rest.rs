@@ -244,6 +244,7 @@ impl Router<'_> {
             deleted: request.bool_param("deleted"),
             deleted_only: request.bool_param("deletedOnly"),
             latest_only: request.bool_param("latestOnly"),
+            rule_type: request.query_param("ruleType").map(str::to_owned),
             offset: request.number_param("offset")?.unwrap_or(0),
             limit: request.number_param("limit")?,
         })
@@ -368,11 +369,7 @@ impl Router<'_> {
         let request = self.request;
 
         match path {
-            [] => self.require_method("GET", || match request.query_param("ruleType") {
-                // This registry does not support data contract rules, so filtering by `ruleType` matches no schemas.
-                Some(_) => Ok(json!([])),
-                None => Ok(state.schemas_json(&self.list_filter()?)),
-            }),
+            [] => self.require_method("GET", || Ok(state.schemas_json(&self.list_filter()?))),
             ["types"] => self.require_method("GET", || Ok(json!(["JSON", "PROTOBUF", "AVRO"]))),
             ["ids", id, rest @ ..] => {
                 let id = id

@@ -2,6 +2,7 @@
 
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use crate::parsing::{ReferencedSchema, ValidationError};
+use crate::registry::{RuleSet, WriteRule};
 use crate::{avro, json, protobuf};
 
 /// The format of a schema.
@@ -63,6 +64,34 @@ impl Schema {
                 Schema::Protobuf(Box::new(protobuf::Schema::parse(text, imports)?))
             }
         })
+    }
+
+    /// Adds the rules that the schema is registered with, for [`Schema::check_writable`].
+    #[must_use]
+    pub fn with_rules(mut self, rules: Option<&RuleSet>) -> Schema {
+        let write_rule = rules.and_then(RuleSet::write_rule);
+
+        match &mut self {
+            Schema::Avro(schema) => schema.write_rule = write_rule,
+            Schema::Json(schema) => schema.write_rule = write_rule,
+            Schema::Protobuf(schema) => schema.write_rule = write_rule,
+        }
+        self
+    }
+
+    /// Checks that data can be written with this schema without running a rule, such as one that encrypts a field.
+    /// [`Schema::encode`] and the other methods that encode data call this.
+    ///
+    /// # Errors
+    /// Returns the first rule that a writer would have to run.
+    pub fn check_writable(&self) -> Result<(), WriteRule> {
+        let write_rule = match self {
+            Schema::Avro(schema) => &schema.write_rule,
+            Schema::Json(schema) => &schema.write_rule,
+            Schema::Protobuf(schema) => &schema.write_rule,
+        };
+
+        write_rule.clone().map_or(Ok(()), Err)
     }
 
     /// Returns the schema type.

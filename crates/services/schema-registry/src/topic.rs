@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use types::{ErrorCode, Timestamp};
+use types::ErrorCode;
 
 /// The name of the schemas topic. It is the same as in Confluent Schema Registry, so that either registry can take over
 /// the other's data.
@@ -120,9 +120,7 @@ fn apply_committed_records(
 ) -> Result<BTreeSet<i64>, Error> {
     let mut committed = BTreeSet::new();
     records.for_each(&mut |record| {
-        if let Some(key) = record.key {
-            state.apply(key, record.value, Timestamp(record.timestamp.0));
-        }
+        state.replay(record);
         committed.insert(record.offset.0);
         ControlFlow::Continue(())
     })?;

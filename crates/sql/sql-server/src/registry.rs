@@ -25,10 +25,7 @@ fn registration_change(schema: &SchemaToRegister) -> RegistryChange {
     let new = NewSchema {
         text: schema.text.clone(),
         kind: Some(schema.kind.name().to_owned()),
-        references: Vec::new(),
-        metadata: None,
-        version: None,
-        id: None,
+        ..NewSchema::default()
     };
     RegistryChange::Register {
         subject: schema.subject.clone(),

@@ -5,6 +5,7 @@ use crate::error::BackupError;
 use backup::{SCHEMAS_TOPIC, TopicBackup};
 use client::{Isolation, PartitionRecords, read_to_end};
 use record::{Batches, RecordView};
+use schema_formats::registry::is_lost_write;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -41,7 +42,7 @@ impl Schemas {
         let Ok(key) = serde_json::from_slice::<VersionKey>(key) else {
             return;
         };
-        if key.keytype != "SCHEMA" {
+        if key.keytype != "SCHEMA" || is_lost_write(record) {
             return;
         }
 

@@ -47,6 +47,7 @@ pub(super) fn parse(text: &str, imports: &[ReferencedSchema]) -> Result<Schema, 
         names,
         imported_type_count,
         root,
+        write_rule: None,
     })
 }
 

@@ -1,5 +1,6 @@
 //! The parsed form of an Avro schema.
 
+use crate::registry::WriteRule;
 use serde_json::{Map, Value as Json};
 
 /// Maximum nesting depth of values. Each level of a recursive type can be encoded in one byte, so without a limit a
@@ -13,6 +14,7 @@ pub struct Schema {
     /// The number of types at the start of `names` that were imported from referenced schemas.
     pub(super) imported_type_count: usize,
     pub(super) root: TypeNode,
+    pub(crate) write_rule: Option<WriteRule>,
 }
 
 /// A type as it appears at one place in a schema, together with the custom attributes specified at that place.

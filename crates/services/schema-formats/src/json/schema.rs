@@ -1,6 +1,7 @@
 //! The parsed form of a JSON Schema.
 
 use crate::parsing::ValidationError;
+use crate::registry::WriteRule;
 use serde_json::Value as Json;
 
 /// A schema, with the documents that it refers to.
@@ -8,6 +9,7 @@ use serde_json::Value as Json;
 pub struct Schema {
     /// The documents, starting with the schema itself.
     pub(super) documents: Vec<Document>,
+    pub(crate) write_rule: Option<WriteRule>,
 }
 
 #[derive(Clone, Debug)]

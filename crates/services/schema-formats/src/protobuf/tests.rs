@@ -127,3 +127,21 @@ fn message_that_expands_beyond_memory_limit_is_rejected() {
         .expect_err("too large");
     assert!(error.to_string().contains("MiB of memory"), "{error}");
 }
+
+#[test]
+fn editions_are_rejected_by_name() {
+    use base64::Engine;
+    use prost::Message;
+
+    let descriptor = prost_types::FileDescriptorProto {
+        syntax: Some("editions".to_owned()),
+        ..Default::default()
+    };
+    let serialized = super::STANDARD.encode(descriptor.encode_to_vec());
+    let text = "// Orders\nedition = \"2023\";\nmessage Order { int32 id = 1; }";
+
+    for source in [text, &serialized] {
+        let error = super::Schema::parse(source, &[]).expect_err("editions are not supported");
+        assert_eq!(error.0, super::EDITIONS_UNSUPPORTED);
+    }
+}

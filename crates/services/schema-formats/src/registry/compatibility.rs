@@ -10,12 +10,14 @@ use crate::schema::{Schema, SchemaType};
 use std::sync::Arc;
 
 impl RegistryState {
-    /// Parses a version's schema, including its references.
+    /// Parses a version's schema, including its references and rules.
     ///
     /// # Errors
     /// Returns an error if a reference no longer exists or the text cannot be parsed.
     pub fn parse_version_schema(&self, version: &SchemaVersion) -> Result<Schema, RegistryError> {
-        self.parse_schema(version.kind, &version.text, &version.references)
+        let schema = self.parse_schema(version.kind, &version.text, &version.references)?;
+
+        Ok(schema.with_rules(version.rules.as_ref()))
     }
 
     /// Parses a schema whose references are versions in this registry.

@@ -5,15 +5,16 @@ use super::metadata::SchemaMetadata;
 use super::record::{Record, RecordKey};
 use serde_json::{Map, Value as Json};
 
-/// The names of the configs that the registry stores, in serialization order. Configs for Confluent's data contract
-/// rules are left out, because this registry does not enforce rules and storing them would suggest that it does.
-pub(super) const CONFIG_NAMES: [&str; 6] = [
+/// The names of the configs that the registry stores, in serialization order.
+pub(super) const CONFIG_NAMES: [&str; 8] = [
     "alias",
     "normalize",
     "compatibilityLevel",
     "compatibilityGroup",
     "defaultMetadata",
     "overrideMetadata",
+    "defaultRuleSet",
+    "overrideRuleSet",
 ];
 
 pub(super) const COMPATIBILITY_LEVEL_CONFIG: &str = "compatibilityLevel";

@@ -175,7 +175,7 @@ impl RegistryState {
 
     /// Rejects the deletion of a schema that another schema references. For a permanent delete, references from
     /// soft-deleted schemas also count, because those schemas must remain readable.
-    fn check_not_referenced(
+    pub(super) fn check_not_referenced(
         &self,
         version: &SchemaVersion,
         permanent: bool,

@@ -2,9 +2,10 @@
 
 use super::metadata::SchemaMetadata;
 use super::reference::Reference;
+use super::rules::RuleSet;
 use std::fmt;
 
-/// The MD5 of a schema's text, references and metadata, written as a UUID.
+/// The MD5 of a schema's text, references, metadata and rules, written as a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Guid(pub u128);
 
@@ -32,6 +33,18 @@ impl Guid {
             }
         }
 
+        Guid(u128::from_be_bytes(hash.finalize().0))
+    }
+
+    /// Returns the GUID of this schema with `rules`. With rules, it differs from Confluent Schema Registry's.
+    pub(super) fn with_rules(self, rules: Option<&RuleSet>) -> Guid {
+        let Some(rules) = rules else {
+            return self;
+        };
+
+        let mut hash = md5::Context::new();
+        hash.consume(self.0.to_be_bytes());
+        hash.consume(rules.canonical_text());
         Guid(u128::from_be_bytes(hash.finalize().0))
     }
 

@@ -5,6 +5,7 @@
 //! meaning of an ID, because records refer to it. Version numbers are local: if both registries have extended a
 //! subject, an imported version gets the next free number. Schemas are compared as text, and never parsed.
 
+use super::highest_ids::is_highest_ids_subject;
 use super::id_range::ID_RANGE_SUBJECT;
 use super::record::{DEFAULT_TENANT, Record, RecordKey, version_record};
 use super::reference::Reference;
@@ -135,6 +136,7 @@ impl RegistryState {
         own.kind == theirs.kind
             && own.text == theirs.text
             && own.metadata == theirs.metadata
+            && own.rules == theirs.rules
             && own.references.len() == theirs.references.len()
             && std::iter::zip(&own.references, &theirs.references).all(is_same_reference)
     }
@@ -143,19 +145,6 @@ impl RegistryState {
         let subject = Arc::from(canonical_name(&reference.subject));
 
         self.version_at(&(subject, reference.version))
-    }
-
-    /// Returns the versions of a subject that have this ID.
-    fn uses_of_id(&self, subject: &str, id: i32) -> Vec<Arc<SchemaVersion>> {
-        let Some(uses) = self.ids.get(&(Arc::from(context_of(subject)), id)) else {
-            return Vec::new();
-        };
-
-        let subject: Arc<str> = Arc::from(subject);
-        uses.range((Arc::clone(&subject), i32::MIN)..=(subject, i32::MAX))
-            .filter_map(|key| self.version_at(key))
-            .cloned()
-            .collect()
     }
 }
 
@@ -183,7 +172,7 @@ impl Merge<'_> {
     /// Copies a subject's config from the source if the source owns the subject, or if both do and it is new here.
     fn import_config(&mut self, subject: &str, owner: SubjectOwner) {
         let is_global = subject.is_empty();
-        if is_global || subject == ID_RANGE_SUBJECT {
+        if is_global || subject == ID_RANGE_SUBJECT || is_highest_ids_subject(subject) {
             return;
         }
 
@@ -229,6 +218,7 @@ impl Merge<'_> {
     /// Makes the schema of `version` live in its subject if and only if it is live there at the source.
     fn follow_soft_delete(&mut self, version: &SchemaVersion) -> Import {
         let own_uses = self.local.uses_of_id(&version.subject, version.id);
+        let own_uses: Vec<Arc<SchemaVersion>> = own_uses.into_iter().cloned().collect();
         let source_uses = self.source.uses_of_id(&version.subject, version.id);
 
         if source_uses.iter().all(|one| one.is_deleted) {

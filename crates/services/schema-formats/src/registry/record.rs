@@ -2,6 +2,8 @@
 //! bytes, because log compaction compares keys byte by byte.
 
 use super::version::SchemaVersion;
+use record::RecordView;
+use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
 /// The tenant name of a single-tenant registry.
@@ -14,6 +16,25 @@ pub struct Record {
     pub key: String,
     /// The record value; `None` is a tombstone.
     pub value: Option<String>,
+}
+
+/// Returns whether a record lost a race between two of Redpanda's registries, so that every reader must ignore it.
+///
+/// Such a writer puts the offset that it expects into the key, as `seq`, and writes again if its record lands
+/// elsewhere. A tombstone repeats the key of an earlier record, so it always applies.
+#[must_use]
+pub fn is_lost_write(record: &RecordView<'_>) -> bool {
+    let Some(key) = record.key.filter(|_| record.value.is_some()) else {
+        return false;
+    };
+
+    serde_json::from_slice(key).is_ok_and(|key: SequencedKey| key.seq != record.offset.0)
+}
+
+/// The attribute that Redpanda's registry adds to every key.
+#[derive(Deserialize)]
+struct SequencedKey {
+    seq: i64,
 }
 
 /// A parsed record key.
@@ -125,6 +146,9 @@ pub(super) fn version_record(version: &SchemaVersion) -> Record {
     }
     if let Some(metadata) = &version.metadata {
         value.insert("metadata".to_owned(), metadata.to_json());
+    }
+    if let Some(rules) = &version.rules {
+        value.insert("ruleSet".to_owned(), rules.to_json());
     }
 
     value.insert("schema".to_owned(), json!(version.text));

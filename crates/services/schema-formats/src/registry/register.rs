@@ -4,10 +4,12 @@ use super::compatibility::IncompatibleVersion;
 use super::guid::Guid;
 use super::metadata::SchemaMetadata;
 use super::mode::Mode;
+use super::new_schema::NewSchema;
 use super::record::{ChangePlan, DEFAULT_TENANT, RecordKey, version_record};
 use super::reference::{LATEST_VERSION, Reference};
+use super::rules::{RequestedRules, RuleSet};
 use super::state::RegistryState;
-use super::version::{SchemaVersion, VersionSelector};
+use super::version::{PrintedTextDigest, SchemaVersion, VersionSelector};
 use super::{RegistryError, subject};
 use crate::schema::{Schema, SchemaType};
 use serde_json::{Value as Json, json};
@@ -15,87 +17,7 @@ use std::sync::Arc;
 use types::Timestamp;
 
 /// The metadata property that records the version number when a registration request specifies the version explicitly.
-pub(super) const VERSION_PROPERTY: &str = "confluent:version";
-
-/// A schema in a request.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct NewSchema {
-    /// The schema text. If it is empty, the text of the subject's latest version is used.
-    pub text: String,
-    /// The schema type; Avro by default.
-    pub kind: Option<String>,
-    /// The schema's references.
-    pub references: Vec<Reference>,
-    /// The schema's metadata.
-    pub metadata: Option<SchemaMetadata>,
-    /// The version number that the schema must be registered as, if the request specifies one.
-    pub version: Option<i32>,
-    /// The ID that the schema already has in another registry, if the schema is being imported.
-    pub id: Option<i32>,
-}
-
-impl NewSchema {
-    /// Parses a request body. Data contract rules are ignored, as in the free edition of Confluent Schema Registry.
-    ///
-    /// # Errors
-    /// Returns an error if a field has the wrong type.
-    pub fn from_json(json: &Json) -> Result<NewSchema, RegistryError> {
-        let references = parse_references(json)?;
-        let text = string_field(json, "schema")?;
-        let kind = string_field(json, "schemaType")?;
-        let metadata = non_null_field(json, "metadata").and_then(SchemaMetadata::from_json);
-        let version = int_field(json, "version")?;
-        let id = int_field(json, "id")?;
-
-        Ok(NewSchema {
-            text: text.unwrap_or_default(),
-            kind,
-            references,
-            metadata,
-            version: version.filter(|version| *version > 0),
-            id: id.filter(|id| *id >= 0),
-        })
-    }
-}
-
-fn parse_references(json: &Json) -> Result<Vec<Reference>, RegistryError> {
-    let Some(value) = non_null_field(json, "references") else {
-        return Ok(Vec::new());
-    };
-
-    let items = value.as_array().ok_or_else(|| type_error("references"))?;
-    items
-        .iter()
-        .map(|item| Reference::from_json(item).ok_or_else(|| type_error("references")))
-        .collect()
-}
-
-fn string_field(json: &Json, name: &str) -> Result<Option<String>, RegistryError> {
-    match non_null_field(json, name) {
-        None => Ok(None),
-        Some(Json::String(text)) => Ok(Some(text.clone())),
-        Some(_) => Err(type_error(name)),
-    }
-}
-
-fn int_field(json: &Json, name: &str) -> Result<Option<i32>, RegistryError> {
-    let Some(value) = non_null_field(json, name) else {
-        return Ok(None);
-    };
-
-    let number = value.as_i64().ok_or_else(|| type_error(name))?;
-    i32::try_from(number)
-        .map(Some)
-        .map_err(|_| type_error(name))
-}
-
-fn non_null_field<'a>(json: &'a Json, name: &str) -> Option<&'a Json> {
-    json.get(name).filter(|value| !value.is_null())
-}
-
-fn type_error(name: &str) -> RegistryError {
-    RegistryError::new(400, format!("`{name}` has a value of the wrong type"))
-}
+const VERSION_PROPERTY: &str = "confluent:version";
 
 /// A request's schema in the form that the registry would store.
 #[derive(Clone, Debug)]
@@ -105,14 +27,45 @@ pub struct CanonicalSchema {
     text: String,
     references: Vec<Reference>,
     metadata: Option<SchemaMetadata>,
+    rules: RequestedRules,
+}
+
+/// The metadata and rules of a version.
+struct Contract {
+    metadata: Option<SchemaMetadata>,
+    rules: Option<RuleSet>,
 }
 
 impl CanonicalSchema {
-    /// Returns whether `version` has this schema's type and references, and its metadata if it has any.
+    /// Returns whether `version` has this schema's type and references, and its metadata and rules if it has any.
     fn matches_except_text(&self, version: &SchemaVersion) -> bool {
-        version.kind == self.kind
-            && version.references == self.references
-            && (self.metadata.is_none() || version.metadata == self.metadata)
+        if version.kind != self.kind || version.references != self.references {
+            return false;
+        }
+
+        let contract = self.contract_after(Some(version));
+        contract.rules == version.rules
+            && (self.metadata.is_none() || contract.metadata == version.metadata)
+    }
+
+    /// Returns the metadata and rules that this schema gets as the successor of `previous`.
+    fn contract_after(&self, previous: Option<&SchemaVersion>) -> Contract {
+        let inherited = previous.and_then(|previous| previous.rules.as_ref());
+        let rules = self.rules.resolve(inherited);
+
+        // Tags select the fields that a rule applies to, so they stay as long as there are rules.
+        let mut metadata = self.metadata.clone().unwrap_or_default();
+        if rules.is_some()
+            && metadata.tags.is_empty()
+            && let Some(earlier) = previous.and_then(|previous| previous.metadata.as_ref())
+        {
+            metadata.tags.clone_from(&earlier.tags);
+        }
+
+        Contract {
+            metadata: (metadata != SchemaMetadata::default()).then_some(metadata),
+            rules,
+        }
     }
 }
 
@@ -143,6 +96,7 @@ impl RegistryState {
             text,
             references,
             metadata,
+            rules: self.requested_rules(name, new.rules.as_ref()),
         })
     }
 
@@ -175,7 +129,7 @@ impl RegistryState {
         self.versions(name)
             .rev()
             .filter(|version| deleted_too || !version.is_deleted)
-            .find(|version| target.matches_except_text(version) && version.text == target.text)
+            .find(|version| version.text == target.text && target.matches_except_text(version))
     }
 
     /// Returns the newest version that is equivalent to `target` but may be stored with different text, for example
@@ -187,17 +141,20 @@ impl RegistryState {
         deleted_too: bool,
     ) -> Option<&Arc<SchemaVersion>> {
         let normalized = target.schema.normalized_text();
+        let digest = md5::compute(&target.text);
         let has_equivalent_text = |version: &SchemaVersion| {
+            let print = || Some(self.parse_version_schema(version).ok()?.text());
+
             version.text == normalized
-                || self
-                    .parse_version_schema(version)
-                    .is_ok_and(|schema| schema.text() == target.text)
+                || (version.printed_text_digest.get_or_compute(print) == Some(digest)
+                    && print().as_ref() == Some(&target.text))
         };
 
         self.versions(name)
             .rev()
             .filter(|version| deleted_too || !version.is_deleted)
-            .find(|version| target.matches_except_text(version) && has_equivalent_text(version))
+            .filter(|version| version.kind == target.kind)
+            .find(|version| has_equivalent_text(version) && target.matches_except_text(version))
     }
 
     /// Plans the registration of a schema under a subject. If the subject already has the schema, the plan has no
@@ -213,10 +170,7 @@ impl RegistryState {
         let is_import = mode == Mode::Import;
 
         if new.text.trim().is_empty() {
-            return match self.live_versions(&name).next_back() {
-                Some(latest) => Ok(respond_with_existing(latest, Timestamps::Omit)),
-                None => Err(RegistryError::invalid_schema("Empty schema")),
-            };
+            return self.register_with_latest_text(&name, new);
         }
 
         let mut schema = self.canonicalize_schema(&name, new, normalize)?;
@@ -237,7 +191,47 @@ impl RegistryState {
         check_mode_allows_registration(&name, mode, new.id)?;
 
         let version = self.check_new_version(&name, &schema, new.version, mode)?;
-        self.records_for_new_version(&name, schema, version, new.id)
+        let contract = if is_import {
+            // An imported ID must keep the rules that it had.
+            Contract {
+                metadata: schema.metadata.clone(),
+                rules: new
+                    .rules
+                    .clone()
+                    .filter(|rules| *rules != RuleSet::default()),
+            }
+        } else {
+            schema.contract_after(self.live_versions(&name).next_back().map(Arc::as_ref))
+        };
+        self.records_for_new_version(&name, schema, contract, version, new.id)
+    }
+
+    /// Plans a registration without schema text, which changes only the metadata or rules of the latest version.
+    fn register_with_latest_text(
+        &self,
+        name: &str,
+        new: &NewSchema,
+    ) -> Result<ChangePlan, RegistryError> {
+        let latest = self.live_versions(name).next_back();
+        let Some(latest) = latest.filter(|latest| !latest.text.trim().is_empty()) else {
+            return Err(RegistryError::invalid_schema("Empty schema"));
+        };
+
+        let metadata = new.metadata.clone().or_else(|| carried_metadata(latest));
+        let rules = self.requested_rules(name, new.rules.as_ref());
+        let keeps_rules = new.rules.is_none() || rules.resolve(None) == latest.rules;
+        if new.metadata.is_none() && keeps_rules {
+            return Ok(respond_with_existing(latest, Timestamps::Omit));
+        }
+
+        let completed = NewSchema {
+            text: latest.text.clone(),
+            kind: Some(latest.kind.name().to_owned()),
+            references: latest.references.clone(),
+            metadata,
+            ..new.clone()
+        };
+        self.register(name, &completed, false)
     }
 
     /// Returns the plan that responds with a live version of the subject that is identical or equivalent to `schema`.
@@ -297,17 +291,26 @@ impl RegistryState {
     }
 
     /// Returns the records that add a new version. If an identical version is soft-deleted, the records also delete
-    /// that version permanently.
+    /// that version permanently, unless old data still needs it.
     fn records_for_new_version(
         &self,
         name: &str,
         schema: CanonicalSchema,
+        contract: Contract,
         version: i32,
         id: Option<i32>,
     ) -> Result<ChangePlan, RegistryError> {
         let context = subject::context_of(name);
-        let guid = Guid::compute(&schema.text, &schema.references, schema.metadata.as_ref());
+        let guid = Guid::compute(&schema.text, &schema.references, contract.metadata.as_ref())
+            .with_rules(contract.rules.as_ref());
         let id = self.assign_id(context, guid, id)?;
+
+        // An import may replace a version, but that must not change the schemas that reference it.
+        if let Some(replaced) = self.version_at(&(Arc::from(name), version))
+            && replaced.guid != guid
+        {
+            self.check_not_referenced(replaced, true)?;
+        }
 
         let mut records = Vec::new();
         if context != subject::DEFAULT_CONTEXT && !self.contexts.contains(context) {
@@ -322,6 +325,8 @@ impl RegistryState {
         if let Some(old) = self.find_identical_version(name, &schema, deleted_too)
             && old.is_deleted
             && old.version != version
+            && old.id == id
+            && self.referencing_schema_ids(old, deleted_too).is_empty()
         {
             let key = RecordKey::Schema {
                 subject: name.to_owned(),
@@ -336,12 +341,14 @@ impl RegistryState {
             id,
             kind: schema.kind,
             references: schema.references,
-            metadata: schema.metadata,
+            metadata: contract.metadata,
+            rules: contract.rules,
             text: schema.text,
             is_deleted: false,
             guid,
             // Not part of the record's value. A version gets its record's timestamp when the record is applied.
             timestamp: Timestamp(0),
+            printed_text_digest: PrintedTextDigest::default(),
         };
         records.push(version_record(&version));
 
@@ -365,10 +372,9 @@ impl RegistryState {
             return id.ok_or_else(|| RegistryError::new(50001, "no schema IDs are left"));
         };
 
-        if self
-            .versions_with_id(context, id)
-            .any(|other| other.guid != guid)
-        {
+        // All uses of an ID are identical.
+        let first_use = self.versions_with_id(context, id).next();
+        if first_use.is_some_and(|other| other.guid != guid) {
             let context = subject::display_context(context);
             let message =
                 format!("Overwrite new schema with id {id} in context {context} is not permitted.");
@@ -439,6 +445,14 @@ impl RegistryState {
         let level = self.compatibility_level(Some(&name));
         self.find_conflict_in(&schema.schema, version.into_iter(), level)
     }
+}
+
+/// Returns the metadata of `version` for a successor, which has another version number.
+pub(super) fn carried_metadata(version: &SchemaVersion) -> Option<SchemaMetadata> {
+    let mut metadata = version.metadata.clone()?;
+    metadata.properties.remove(VERSION_PROPERTY);
+
+    Some(metadata)
 }
 
 /// Checks that a subject in `mode` accepts a new version. A request must have an ID if and only if it is an import.

@@ -2,9 +2,11 @@
 
 use super::compatibility_level::CompatibilityLevel;
 use super::config::{COMPATIBILITY_LEVEL_CONFIG, CONFIG_NAMES, Config};
+use super::highest_ids::is_highest_ids_subject;
 use super::metadata::SchemaMetadata;
 use super::mode::Mode;
 use super::record::{ChangePlan, RecordKey};
+use super::rules::{RequestedRules, RuleSet};
 use super::state::RegistryState;
 use super::{RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
@@ -81,6 +83,25 @@ impl RegistryState {
             .merged(specific)
             .merged(metadata_config("overrideMetadata").as_ref());
         (merged != SchemaMetadata::default()).then_some(merged)
+    }
+
+    /// Returns a request's own rules together with the subject's default and override rules.
+    pub(super) fn requested_rules(
+        &self,
+        subject: &str,
+        specific: Option<&RuleSet>,
+    ) -> RequestedRules {
+        let configured = |name: &str| {
+            self.effective_config(Some(subject), |config| {
+                config.0.get(name).and_then(RuleSet::from_json)
+            })
+        };
+
+        RequestedRules {
+            defaults: configured("defaultRuleSet"),
+            specific: specific.cloned(),
+            overrides: configured("overrideRuleSet"),
+        }
     }
 
     /// Resolves a subject name, following its alias if it has one.
@@ -162,6 +183,8 @@ impl RegistryState {
         subject: Option<&str>,
         updates: &Map<String, Json>,
     ) -> Result<ChangePlan, RegistryError> {
+        check_not_reserved(subject)?;
+
         let mut config = match self.configs.get(subject.unwrap_or_default()) {
             Some(current) => current.0.clone(),
             None => Map::new(),
@@ -192,6 +215,8 @@ impl RegistryState {
     }
 
     pub(super) fn delete_config(&self, subject: Option<&str>) -> Result<ChangePlan, RegistryError> {
+        check_not_reserved(subject)?;
+
         let mut reply = match (self.configs.get(subject.unwrap_or_default()), subject) {
             (Some(config), _) => config.0.clone(),
             (None, Some(subject)) => return Err(RegistryError::subject_not_found(subject)),
@@ -237,6 +262,10 @@ impl RegistryState {
             // Clear the subject's soft-deleted versions, because their version numbers could conflict with those of the
             // imported versions.
             if let Some(subject) = name {
+                for version in self.versions(subject) {
+                    self.check_not_referenced(version, true)?;
+                }
+
                 let key = RecordKey::ClearSubject {
                     subject: subject.to_owned(),
                 };
@@ -288,6 +317,16 @@ impl RegistryState {
     }
 }
 
+fn check_not_reserved(subject: Option<&str>) -> Result<(), RegistryError> {
+    match subject {
+        Some(name) if is_highest_ids_subject(name) => Err(RegistryError::new(
+            42205,
+            format!("Subject {name} is reserved: it keeps schema IDs from being assigned twice"),
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Validates the value of a config, and returns it in the form in which it is stored.
 fn canonical_config_value(name: &str, value: &Json) -> Result<Json, RegistryError> {
     match name {
@@ -296,6 +335,7 @@ fn canonical_config_value(name: &str, value: &Json) -> Result<Json, RegistryErro
             None => Err(CompatibilityLevel::unknown_level_error()),
         },
         "normalize" => Ok(json!(value.as_bool().unwrap_or(false))),
+        "defaultRuleSet" | "overrideRuleSet" => Ok(RuleSet::from_request(name, value)?.to_json()),
         _ => Ok(value.clone()),
     }
 }

@@ -5,17 +5,20 @@
 
 use super::config::Config;
 use super::guid::Guid;
+use super::highest_ids::{is_highest_ids_subject, stored_ids};
 use super::id_range::IdRange;
 use super::metadata::SchemaMetadata;
 use super::mode::Mode;
-use super::record::{AssociationKey, RecordKey};
+use super::record::{AssociationKey, RecordKey, is_lost_write};
 use super::reference::{Reference, SubjectVersion};
+use super::rules::RuleSet;
 use super::stored_association::Association;
-use super::version::SchemaVersion;
+use super::version::{PrintedTextDigest, SchemaVersion};
 use super::{RegistryError, subject};
 use crate::parsing::ReferencedSchema;
 use crate::schema::SchemaType;
 use imbl::{OrdMap, OrdSet};
+use record::RecordView;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +54,21 @@ impl RegistryState {
         self.ids.is_empty()
     }
 
-    /// Applies a record from the topic.
+    /// Applies a record that was read from the topic.
+    pub fn replay(&mut self, record: &RecordView<'_>) {
+        let Some(key) = record.key else {
+            return;
+        };
+
+        if is_lost_write(record) {
+            // Records also look lost in a copy of the topic with other offsets, and data may have their IDs.
+            self.reserve_schema_id(key, record.value.unwrap_or_default());
+        } else {
+            self.apply(key, record.value, record.timestamp);
+        }
+    }
+
+    /// Applies a record that has no offset, such as one that is about to be written.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>, written: Timestamp) {
         let Some(key) = RecordKey::parse(key) else {
             return;
@@ -91,14 +108,20 @@ impl RegistryState {
     }
 
     fn apply_config(&mut self, subject: Option<String>, value: Option<&Json>) {
-        let name = Arc::from(subject.unwrap_or_default());
-
-        match value {
-            Some(value) => self
-                .configs
-                .insert(name, Arc::new(Config::from_stored(value))),
-            None => self.configs.remove(&name),
+        let name: Arc<str> = Arc::from(subject.unwrap_or_default());
+        let Some(config) = value.map(Config::from_stored) else {
+            self.configs.remove(&name);
+            return;
         };
+
+        if is_highest_ids_subject(&name) {
+            let context = Arc::from(subject::context_of(&name));
+            for id in stored_ids(&config) {
+                self.mark_id_used(&context, id);
+            }
+        }
+
+        self.configs.insert(name, Arc::new(config));
     }
 
     fn apply_mode(&mut self, subject: Option<String>, value: Option<&Json>) {
@@ -139,9 +162,17 @@ impl RegistryState {
     }
 
     /// Adds or replaces a version, and indexes it by ID and by GUID.
-    fn put_version(&mut self, version: SchemaVersion) {
+    fn put_version(&mut self, mut version: SchemaVersion) {
         let context: Arc<str> = Arc::from(subject::context_of(&version.subject));
         let subject: Arc<str> = Arc::from(&*version.subject);
+
+        // A registry that does not know rules omits them when it writes another record for an ID that has some.
+        if let Some(first_use) = self.versions_with_id(&context, version.id).next()
+            && version.guid.with_rules(first_use.rules.as_ref()) == first_use.guid
+        {
+            version.rules.clone_from(&first_use.rules);
+            version.guid = first_use.guid;
+        }
 
         // If the ID already belongs to a different schema, keep the earlier schema. Replacing it would make existing
         // data with that ID unreadable.
@@ -168,18 +199,11 @@ impl RegistryState {
     }
 
     /// Returns whether another version uses the ID of `version` for a different schema.
-    fn is_id_taken(&self, context: &Arc<str>, version: &SchemaVersion) -> bool {
-        let Some(uses) = self.ids.get(&(Arc::clone(context), version.id)) else {
-            return false;
-        };
-
-        uses.iter()
-            .filter_map(|key| self.version_at(key))
-            .any(|other| {
-                let is_replaced =
-                    other.subject == version.subject && other.version == version.version;
-                !is_replaced && other.guid != version.guid
-            })
+    fn is_id_taken(&self, context: &str, version: &SchemaVersion) -> bool {
+        // All uses of an ID are identical, so it is enough to compare one.
+        self.versions_with_id(context, version.id)
+            .find(|other| other.subject != version.subject || other.version != version.version)
+            .is_some_and(|other| other.guid != version.guid)
     }
 
     /// Removes a version, and its subject and ID if nothing else uses them.
@@ -277,6 +301,18 @@ impl RegistryState {
             .into_iter()
             .flatten()
             .filter_map(|version_key| self.version_at(version_key))
+    }
+
+    /// Returns the versions of a subject that have this ID, in order.
+    pub(super) fn uses_of_id(&self, subject: &str, id: i32) -> Vec<&Arc<SchemaVersion>> {
+        let Some(uses) = self.ids.get(&(Arc::from(subject::context_of(subject)), id)) else {
+            return Vec::new();
+        };
+
+        let subject: Arc<str> = Arc::from(subject);
+        uses.range((Arc::clone(&subject), i32::MIN)..=(subject, i32::MAX))
+            .filter_map(|key| self.version_at(key))
+            .collect()
     }
 
     /// Returns the subjects that `version` references, directly or indirectly.
@@ -384,17 +420,20 @@ fn read_version(
         _ => Vec::new(),
     };
     let metadata = value.get("metadata").and_then(SchemaMetadata::from_json);
+    let rules = RuleSet::from_json(&value["ruleSet"]);
 
     Some(SchemaVersion {
         subject,
         version,
         id,
         kind,
-        guid: Guid::compute(&text, &references, metadata.as_ref()),
+        guid: Guid::compute(&text, &references, metadata.as_ref()).with_rules(rules.as_ref()),
         references,
         metadata,
+        rules,
         text,
         is_deleted: value["deleted"].as_bool().unwrap_or(false),
         timestamp,
+        printed_text_digest: PrintedTextDigest::default(),
     })
 }

@@ -1,8 +1,9 @@
 //! Tags on Avro records and fields. Changing them registers a new version of the schema.
 
 use super::RegistryError;
+use super::new_schema::{NewSchema, reject_fields};
 use super::record::ChangePlan;
-use super::register::{NewSchema, VERSION_PROPERTY};
+use super::register::carried_metadata;
 use super::state::RegistryState;
 use super::version::VersionSelector;
 use crate::schema::SchemaType;
@@ -43,15 +44,18 @@ impl RegistryState {
             .versions(&version.subject)
             .next_back()
             .map_or(1, |last| last.version + 1);
-        let mut metadata = version.metadata.clone().unwrap_or_default();
-        // This property holds the old version's number. `register` sets it for the new version.
-        metadata.properties.remove(VERSION_PROPERTY);
+
+        let request = Json::Object(request.clone());
+        let fix = "send the whole `ruleSet`";
+        reject_fields(&request, &["rulesToMerge", "rulesToRemove"], fix)?;
+        let requested = NewSchema::from_json(&request)?;
 
         let new = NewSchema {
             text: json.to_string(),
             kind: Some(version.kind.name().to_owned()),
             references: version.references.clone(),
-            metadata: Some(metadata),
+            metadata: requested.metadata.or_else(|| carried_metadata(version)),
+            rules: requested.rules.or_else(|| version.rules.clone()),
             version: Some(next),
             id: None,
         };

@@ -4,7 +4,9 @@ use super::RegistryError;
 use super::guid::Guid;
 use super::metadata::SchemaMetadata;
 use super::reference::{LATEST_VERSION, Reference};
+use super::rules::RuleSet;
 use crate::schema::SchemaType;
+use std::sync::OnceLock;
 use types::Timestamp;
 
 /// A version of a subject.
@@ -22,6 +24,8 @@ pub struct SchemaVersion {
     pub references: Vec<Reference>,
     /// The schema's metadata.
     pub metadata: Option<SchemaMetadata>,
+    /// The schema's rules.
+    pub rules: Option<RuleSet>,
     /// The schema text.
     pub text: String,
     /// Whether the version is soft-deleted.
@@ -30,6 +34,34 @@ pub struct SchemaVersion {
     pub guid: Guid,
     /// The timestamp of the version's record.
     pub timestamp: Timestamp,
+    pub(super) printed_text_digest: PrintedTextDigest,
+}
+
+/// A cached digest of the text that this registry would store for a version. It saves a lookup from parsing all of a
+/// subject's versions again.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PrintedTextDigest(OnceLock<md5::Digest>);
+
+impl PrintedTextDigest {
+    /// Returns the digest, or `None` if `print` fails. A failure is not cached, because a reference may arrive later.
+    pub(super) fn get_or_compute(
+        &self,
+        print: impl FnOnce() -> Option<String>,
+    ) -> Option<md5::Digest> {
+        if let Some(digest) = self.0.get() {
+            return Some(*digest);
+        }
+
+        let digest = md5::compute(print()?);
+        Some(*self.0.get_or_init(|| digest))
+    }
+}
+
+/// The cache does not distinguish versions.
+impl PartialEq for PrintedTextDigest {
+    fn eq(&self, _: &PrintedTextDigest) -> bool {
+        true
+    }
 }
 
 /// A version selector in a request.

@@ -33,6 +33,8 @@ pub struct ListFilter {
     pub deleted_only: bool,
     /// Only the latest version of each subject.
     pub latest_only: bool,
+    /// Only the versions that have a rule of this type.
+    pub rule_type: Option<String>,
     /// The number of results to skip.
     pub offset: usize,
     /// The maximum number of results.
@@ -46,6 +48,17 @@ impl ListFilter {
         } else {
             self.deleted || !version.is_deleted
         }
+    }
+
+    fn matches_rules(&self, version: &SchemaVersion) -> bool {
+        let Some(rule_type) = &self.rule_type else {
+            return true;
+        };
+
+        version
+            .rules
+            .as_ref()
+            .is_some_and(|rules| rules.has_type(rule_type))
     }
 
     fn matches_subject(&self, subject: &str) -> bool {
@@ -114,6 +127,9 @@ impl Serialize for VersionResponse<'_> {
         if let Some(metadata) = &version.metadata {
             map.serialize_entry("metadata", &metadata.to_json())?;
         }
+        if let Some(rules) = &version.rules {
+            map.serialize_entry("ruleSet", &rules.to_json())?;
+        }
 
         map.serialize_entry("schema", text)?;
         if *include_timestamp {
@@ -179,7 +195,8 @@ impl RegistryState {
             .subjects
             .keys()
             .filter(|subject| selection.matches_subject(subject))
-            .flat_map(|subject| self.selected_versions(subject, selection));
+            .flat_map(|subject| self.selected_versions(subject, selection))
+            .filter(|version| selection.matches_rules(version));
 
         Json::Array(selection.paginate(versions.map(|version| version_to_json(version, true))))
     }
@@ -340,15 +357,14 @@ impl RegistryState {
     /// Returns the first version with this ID of the subject `name` in `context`.
     fn version_with_id(&self, context: &str, name: &str, id: i32) -> Option<&Arc<SchemaVersion>> {
         let name = subject::qualify(context, name);
-        self.versions_with_id(context, id)
-            .find(|version| version.subject == name)
+        self.uses_of_id(&name, id).first().copied()
     }
 
     /// Returns whether a subject has a non-deleted version with this ID.
     #[must_use]
     pub fn subject_has_id(&self, subject: &str, id: i32) -> bool {
-        let mut versions = self.versions_with_id(subject::context_of(subject), id);
-        versions.any(|version| !version.is_deleted && version.subject == subject)
+        let uses = self.uses_of_id(subject, id);
+        uses.iter().any(|version| !version.is_deleted)
     }
 
     /// Returns the highest schema ID in the context that the subject `name` belongs to, or in the default context if

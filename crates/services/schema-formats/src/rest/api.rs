@@ -105,11 +105,12 @@ pub(super) fn openapi_document() -> Json {
         "Numbers": list("Number"),
         "Schema": object(json!({
             "schema": text(), "schemaType": {"type": "string", "enum": ["AVRO", "JSON", "PROTOBUF"]}, "references": references,
-            "metadata": {"type": "object"}, "id": number(), "version": number(),
+            "metadata": {"type": "object"}, "ruleSet": {"type": "object"}, "id": number(), "version": number(),
         })),
         "Version": object(json!({
             "subject": text(), "version": number(), "id": number(), "guid": text(), "schemaType": text(), "schema": text(),
-            "references": references, "metadata": {"type": "object"}, "ts": number(), "deleted": flag(),
+            "references": references, "metadata": {"type": "object"}, "ruleSet": {"type": "object"},
+            "ts": number(), "deleted": flag(),
         })),
         "Versions": list("Version"),
         "Verdict": object(json!({"is_compatible": flag(), "messages": list("Name")})),

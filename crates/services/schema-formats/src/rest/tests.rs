@@ -63,7 +63,11 @@ fn replay_session(story: &'static str, topic: &'static str) {
     let mut registry = Registry::default();
     let mut mismatches = Vec::new();
     for line in story.lines() {
-        let call: Json = serde_json::from_str(line).expect("each line should be JSON");
+        let mut call: Json = serde_json::from_str(line).expect("each line should be JSON");
+        // The recorded edition of the registry drops rules, so it responded as if the request had none.
+        if let Some(body) = call["body"].as_object_mut() {
+            body.shift_remove("ruleSet");
+        }
         let body = match &call["body"] {
             Json::Null => String::new(),
             Json::String(text) => text.clone(),
@@ -114,6 +118,8 @@ fn replay_session(story: &'static str, topic: &'static str) {
     let written: Vec<_> = registry
         .written_records
         .into_iter()
+        // Only this registry remembers the IDs of permanently deleted schemas.
+        .filter(|record| !record.key.contains("__thalweg_highest_ids"))
         .map(|record| (record.key, record.value))
         .filter(is_compared)
         .collect();

@@ -165,6 +165,10 @@ impl SchemaCodec {
     }
 
     fn encode(&self, text: String) -> Result<Vec<u8>, FormatError> {
+        self.schema
+            .check_writable()
+            .map_err(|rule| rule.to_string())?;
+
         let json = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         let data = match &*self.schema {
             Schema::Avro(_) => self.schema.encode(&json, JsonForm::HumanReadable),

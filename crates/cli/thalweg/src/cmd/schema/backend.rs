@@ -4,7 +4,7 @@ use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
 use client::Client;
 use schema_formats::registry::{
-    NewSchema, Reference, RegistryChange, RegistryError, RegistryState, VersionSelector,
+    NewSchema, Reference, RegistryChange, RegistryError, RegistryState, RuleSet, VersionSelector,
 };
 use schema_formats::rest::percent_encode;
 use schema_registry::{RegistryClient, SchemaStore};
@@ -313,6 +313,10 @@ fn schema_json(schema: &NewSchema) -> Value {
         (
             "metadata",
             json!(schema.metadata.as_ref().map(|metadata| metadata.to_json())),
+        ),
+        (
+            "ruleSet",
+            json!(schema.rules.as_ref().map(RuleSet::to_json)),
         ),
         ("version", json!(schema.version)),
         ("id", json!(schema.id)),
