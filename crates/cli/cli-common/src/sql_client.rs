@@ -50,6 +50,8 @@ pub struct StatementError {
     pub is_unreachable: bool,
     /// Whether the server's parser has rejected a query, before any data was read.
     pub is_syntax_error: bool,
+    /// Whether the user lacks a permission that the statement needs.
+    pub is_forbidden: bool,
 }
 
 impl StatementError {
@@ -59,6 +61,7 @@ impl StatementError {
             position: None,
             is_unreachable: false,
             is_syntax_error: false,
+            is_forbidden: false,
         }
     }
 }
@@ -278,6 +281,7 @@ impl SqlServer {
         StatementError {
             position: offset.zip(error["reason"].as_str().map(str::to_owned)),
             is_syntax_error: is_parser_error(&error["sqlstate"], message),
+            is_forbidden: status == StatusCode::FORBIDDEN,
             ..StatementError::new(message)
         }
     }

@@ -427,6 +427,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.console.oidc.client.secret", "The console's client secret at the identity provider, unless it is a public client."),
     ("thalweg.console.oidc.issuer", "The issuer URL of an OpenID Connect provider for console logins. The brokers must accept its tokens."),
     ("thalweg.console.oidc.scope", "Scopes that the console requests in addition to `openid`."),
+    ("thalweg.console.oidc.token", "The provider's token with which console users authenticate to the brokers. `access` uses the ID token if the access token is not a JWT."),
     ("thalweg.console.read.only", "Whether the console rejects all changes, whatever the ACLs allow."),
     ("thalweg.console.url", "The console's public URL, if a proxy is in front of it."),
     ("thalweg.disk.reserve.bytes", "The disk space in bytes per log directory that producers, followers and moves between log directories cannot use, so that the node can still free space. 0 disables the reserve, and a full disk then takes its log directory offline."),

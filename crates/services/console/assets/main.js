@@ -25,6 +25,8 @@ const SECTIONS = [
 ];
 
 const TOAST_MS = 6000;
+const ANONYMOUS = "User:ANONYMOUS";
+const SESSION_ENDED = "Your session has ended. It has expired, your password has changed, or you have logged out.";
 /** A polling job waits this many times as long as the fastest of its recent runs took. A page can have two jobs. */
 const BACKOFF_FACTOR = 200;
 const BACKOFF_RUNS = 4;
@@ -32,6 +34,8 @@ const BACKOFF_MAX_MS = 30_000;
 
 const app = document.getElementById("app");
 const state = { session: null, clusters: [CLUSTER_NAME], loginMethods: null, login: null, help: false, isMenuOpen: false, toast: null };
+/** The tabs of a browser share one session. Each announces the user that it has loaded, or null after a logout. */
+const otherTabs = new BroadcastChannel(`session ${CLUSTER_NAME}`);
 let page = null;
 let isRenderScheduled = false;
 
@@ -46,6 +50,8 @@ class Page {
   view = () => loading(this);
   /** Renders the page's open dialog, if any. See `openDialog`. */
   dialog = null;
+  /** Whether the page stays when the session ends, because it shows something that cannot be loaded again. */
+  isPinned = false;
 
   constructor(parts, query) {
     this.parts = parts;
@@ -127,7 +133,7 @@ class Page {
       this.#lastSuccess.set(job, Date.now());
     } catch (error) {
       if (error.name === "AbortError" || this.signal.aborted) return;
-      if (error instanceof ApiError && error.status === 401) state.login ?? showLogin(null);
+      if (error instanceof ApiError && error.status === 401) requireLogin();
       else if (!(error instanceof ApiError)) console.error(error);
       const since = this.#lastSuccess.get(job) ?? null;
       this.#failures.set(job, { errorMessage: error.message, isDenied: error.status === 403, since });
@@ -160,7 +166,7 @@ function draw() {
   isRenderScheduled = true;
   requestAnimationFrame(() => {
     isRenderScheduled = false;
-    morph(app, h("div", { id: "app" }, state.login ? loginPage() : frame()));
+    morph(app, h("div", { id: "app" }, state.login && !page.isPinned ? loginPage() : frame()));
     for (const dialog of app.querySelectorAll("dialog:not([open])")) dialog.showModal();
   });
 }
@@ -222,7 +228,7 @@ function accountMenu() {
     setTheme(theme.next);
     draw();
   };
-  const isAnonymous = session?.user === "User:ANONYMOUS";
+  const isAnonymous = session?.user === ANONYMOUS;
   const action = (label, iconName, onclick) => button(label, { kind: "ghost", icon: iconName, iconOnly: true, onclick });
   return h("div.account", null,
     session?.read_only && badge("read-only", null, "The console rejects all changes to this cluster"),
@@ -251,6 +257,7 @@ function loginPage() {
     try {
       await post("/api/session", { user: fields.get("user"), password: fields.get("password") });
       state.login = null;
+      state.session = null;
       await start();
     } catch (error) {
       showLogin(error.message);
@@ -277,9 +284,26 @@ async function showLogin(errorMessage) {
   draw();
 }
 
+/** Shows the login form after a request was rejected for lack of a session. */
+function requireLogin() {
+  const hadSession = state.session && state.session.user !== ANONYMOUS;
+  if (!state.login) showLogin(hadSession ? SESSION_ENDED : null);
+}
+
 async function logOut() {
   await remove("/api/session");
+  state.session = null;
+  otherTabs.postMessage(null);
   await start();
+}
+
+/** Follows a login or logout in another tab, after which this tab's requests are those of another user. */
+function followOtherTab({ data: user }) {
+  if (user && user === state.session?.user && !state.login) return;
+
+  if (user) Object.assign(state, { session: null, login: null });
+  if (page.isPinned) loadSession();
+  else start();
 }
 
 const SHORTCUTS = [
@@ -346,11 +370,16 @@ function go(url) {
 /** Renders the page immediately, then loads the session. */
 async function start() {
   open();
+  await loadSession();
+}
+
+async function loadSession() {
   try {
     state.session = await get("/api/session");
+    otherTabs.postMessage(state.session.user);
     draw();
   } catch (error) {
-    if (error.status === 401) return state.login ?? showLogin(null);
+    if (error.status === 401) return requireLogin();
     // The page displays the error itself. Retry later.
     setTimeout(() => state.session || start(), 3000);
   }
@@ -402,6 +431,7 @@ function focusRow(delta) {
 }
 
 addEventListener("popstate", open);
+otherTabs.addEventListener("message", followOtherTab);
 // Charts are drawn on a canvas, so they do not follow the system theme by themselves.
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 document.addEventListener("visibilitychange", () => document.hidden || page?.update());

@@ -158,7 +158,7 @@ fn read_only_routes() -> DocumentedRouter {
         .route(access::get_access, get_endpoint("/api/access", "Lists users, ACLs and quotas"))
         .route(transactions::list_transactions, get_endpoint("/api/transactions", "Lists transactional IDs and their open transactions"))
         .route(transactions::list_hanging, get_endpoint("/api/transactions/hanging", "Finds transactions that are open in a partition but unknown to any coordinator").with_query_params(&["idle_ms:integer"]))
-        .route(audit::get_audit_log, get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").with_query_params(&["text", "kind", "limit:integer"]))
+        .route(audit::get_audit_log, get_endpoint("/api/access/audit", "Shows the latest entries of the node's audit log").with_query_params(&["text", "kind", "before:integer", "limit:integer"]))
         .route(acls::explain_authorization, get_endpoint("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").with_query_params(&["principal", "host", "operation", "type", "name"]))
         .route(connect::list_connectors, get_endpoint("/api/connectors", "Lists connectors with their state, tasks and topics"))
         .route(ConnectRequest::get_connector, get_endpoint("/api/connectors/{connector}", "Shows a connector with its config and traces, without secrets"))
@@ -413,7 +413,7 @@ async fn log_in(
 
     let user = service
         .users
-        .authenticate(Some(credentials.clone()), request.client_ip())
+        .log_in(credentials.clone(), request.client_ip())
         .await?;
     let session = service
         .sessions

@@ -1,24 +1,59 @@
-//! Reads the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
+//! Searches the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
+
+mod entry;
 
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use authorizer::Operation;
+use entry::{EntryFilter, EntryKind};
 use serde::Serialize;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
+use std::time::Duration;
 
-/// Maximum number of bytes to read from the end of the file.
-const BYTES_MAX: u64 = 4 << 20;
+/// The number of bytes that are read at once. A line that is longer than this is skipped.
+const CHUNK_BYTES: u64 = 4 << 20;
+/// The number of chunks that one request searches. The response says where the next request can continue.
+const MAX_CHUNKS: usize = 8;
 const MAX_LINES: usize = 500;
+/// The log must stay readable while there is no active controller.
+const CONTROLLER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 struct AuditLogView {
     limit: usize,
+    #[serde(flatten)]
+    found: Found,
+    /// The node whose log this is.
+    node: Option<i32>,
+    /// The node that now records the changes of metadata, if it is known.
+    active_controller: Option<ControllerView>,
+}
+
+#[derive(Serialize)]
+struct ControllerView {
+    id: i32,
+    host: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Found {
     lines: Vec<Value>,
+    /// The value of `before` with which to search the older lines, or `None` if there are none.
+    next_before: Option<u64>,
+}
+
+/// The limits and the filter of one request.
+struct Search {
+    filter: EntryFilter,
+    limit: usize,
+    /// The position in the file before which the search starts.
+    before: Option<u64>,
+    chunk_bytes: u64,
 }
 
 /// Responds with the newest lines of the audit log that match the query's `text` and `kind`.
@@ -26,32 +61,37 @@ pub(crate) async fn get_audit_log(
     Caller { service, ctx, .. }: Caller,
     query: Query,
 ) -> HandlerResult {
-    let Some(path) = service.settings.audit_log_path.as_deref() else {
+    let Some(path) = service.settings.audit_log_path.clone() else {
         let advice = "set `thalweg.audit.log` on a node and open that node's console";
         let message = format!("no audit log is configured: {advice}");
         return Err(HttpError::new(404, message));
     };
     authorize(&ctx).await?;
 
-    let text = query.get("text").unwrap_or_default().to_lowercase();
-    let is_selected = kind_filter(query.get("kind"))?;
-    let limit = query
-        .get_parsed::<usize>("limit")?
-        .unwrap_or(MAX_LINES)
-        .min(MAX_LINES);
+    let text = query.get("text").unwrap_or_default();
+    let limit = query.get_parsed::<usize>("limit")?.unwrap_or(MAX_LINES);
+    let limit = limit.min(MAX_LINES);
+    let search = Search {
+        filter: EntryFilter::new(parse_kind(query.get("kind"))?, text),
+        limit,
+        before: query.get_parsed("before")?,
+        chunk_bytes: CHUNK_BYTES,
+    };
 
-    let end = read_end(path, BYTES_MAX).map_err(|error| {
-        HttpError::new(
-            503,
-            format!("failed to read the audit log {}: {error}", path.display()),
-        )
-    })?;
-    let lines: Vec<Value> = newest_matching_lines(&end, &text)
-        .filter(is_selected)
-        .take(limit)
-        .collect();
+    let searching = fair_share::run(ctx.user.account(), async move {
+        search.run(&path).map_err(|error| {
+            let message = format!("failed to read the audit log {}: {error}", path.display());
+            HttpError::new(503, message)
+        })
+    });
+    let (found, active_controller) = tokio::join!(searching, active_controller(&ctx));
 
-    Ok(ok_json_response(&AuditLogView { limit, lines }))
+    Ok(ok_json_response(&AuditLogView {
+        limit,
+        found: found?,
+        node: service.settings.node_id,
+        active_controller,
+    }))
 }
 
 async fn authorize(ctx: &UserContext) -> Result<(), HttpError> {
@@ -67,14 +107,11 @@ async fn authorize(ctx: &UserContext) -> Result<(), HttpError> {
     Err(HttpError::new(403, message))
 }
 
-/// Returns the predicate that selects the lines of one kind, or all lines if `kind` is `None`.
-fn kind_filter(kind: Option<&str>) -> Result<fn(&Value) -> bool, HttpError> {
+fn parse_kind(kind: Option<&str>) -> Result<EntryKind, HttpError> {
     match kind {
-        None => Ok(|_| true),
-        Some("changes") => Ok(|line| line["change"].is_string()),
-        Some("denied") => {
-            Ok(|line| line["allowed"] == false || line["omitted_denials"].is_number())
-        }
+        None => Ok(EntryKind::Any),
+        Some("changes") => Ok(EntryKind::Change),
+        Some("denied") => Ok(EntryKind::Denial),
         Some(kind) => {
             let message = format!("invalid kind `{kind}`: expected changes or denied");
             Err(HttpError::bad_request(message))
@@ -82,66 +119,106 @@ fn kind_filter(kind: Option<&str>) -> Result<fn(&Value) -> bool, HttpError> {
     }
 }
 
-/// Reads the tail of a file, starting at a line boundary.
-fn read_end(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let mut file = File::open(path)?;
-    let from = file.metadata()?.len().saturating_sub(bytes_max);
+async fn active_controller(ctx: &UserContext) -> Option<ControllerView> {
+    let lookup = tokio::time::timeout(CONTROLLER_LOOKUP_TIMEOUT, ctx.admin.describe_quorum());
+    let quorum = lookup.await.ok()?.ok()?;
 
-    // Include the preceding byte, so that a line starting exactly at `from` is kept.
-    file.seek(SeekFrom::Start(from.saturating_sub(1)))?;
-    let mut bytes = Vec::new();
-    file.take(bytes_max + 1).read_to_end(&mut bytes)?;
-
-    let start = match bytes.iter().position(|byte| *byte == b'\n') {
-        _ if from == 0 => 0,
-        Some(first_line_end) => first_line_end + 1,
-        None => bytes.len(),
-    };
-    Ok(String::from_utf8_lossy(&bytes[start..]).into_owned())
+    let endpoints = quorum.controllers.get(&quorum.leader_id);
+    let endpoint = endpoints.and_then(|endpoints| endpoints.first());
+    Some(ControllerView {
+        id: quorum.leader_id,
+        host: endpoint.map(|endpoint| endpoint.host.clone()),
+    })
 }
 
-/// Returns the lines that contain `text`, ignoring case, newest first. `text` must be lowercase. A partially written
-/// line is skipped.
-fn newest_matching_lines(lines: &str, text: &str) -> impl Iterator<Item = Value> {
-    let matching = lines
-        .lines()
-        .rev()
-        .filter(move |line| text.is_empty() || line.to_lowercase().contains(text));
-    matching.filter_map(|line| serde_json::from_str(line).ok())
+impl Search {
+    /// Reads the file backward, until it has found `limit` lines or has searched [`MAX_CHUNKS`] chunks.
+    fn run(&self, path: &Path) -> io::Result<Found> {
+        let mut file = File::open(path)?;
+        let length = file.metadata()?.len();
+
+        // Everything from this position on has been searched.
+        let mut position = self.before.unwrap_or(length).min(length);
+        let mut lines = Vec::new();
+
+        for _ in 0..MAX_CHUNKS {
+            if position == 0 || lines.len() == self.limit {
+                break;
+            }
+
+            let chunk = read_lines_before(&mut file, position, self.chunk_bytes)?;
+            for line in chunk.split_inclusive(|byte| *byte == b'\n').rev() {
+                if lines.len() == self.limit {
+                    break;
+                }
+
+                position -= line.len() as u64;
+                lines.extend(self.filter.select(line));
+            }
+        }
+
+        Ok(Found {
+            lines,
+            next_before: (position > 0).then_some(position),
+        })
+    }
+}
+
+/// Returns at most `bytes_max` bytes that end at `end`. They start at a line boundary, unless the line is longer.
+fn read_lines_before(file: &mut File, end: u64, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let start = end.saturating_sub(bytes_max);
+    let mut bytes = vec![0; (end - start) as usize];
+    file.seek(SeekFrom::Start(start))?;
+    file.read_exact(&mut bytes)?;
+
+    let first_line_end = bytes.iter().position(|byte| *byte == b'\n');
+    if start > 0
+        && let Some(first_line_end) = first_line_end
+        && first_line_end + 1 < bytes.len()
+    {
+        bytes.drain(..=first_line_end);
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{newest_matching_lines, read_end};
-    use serde_json::json;
+    use super::{EntryFilter, EntryKind, Search};
 
     #[test]
-    fn audit_log_reader_returns_only_complete_lines_newest_first() {
+    fn continued_searches_return_each_complete_line_once_newest_first() {
         let dir = test_util::TempDir::new("audit-log");
         let path = dir.join("audit.log");
-        std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"")
-            .expect("the file should be written");
-        let read = |bytes_max| {
-            newest_matching_lines(
-                &read_end(&path, bytes_max).expect("the file should be readable"),
-                "",
-            )
-            .collect::<Vec<_>>()
-        };
-        assert_eq!(
-            read(1_000),
-            [json!({"n": 3}), json!({"n": 2}), json!({"n": 1})]
-        );
-        // The last 12 bytes of the file hold exactly one complete 8-byte line and a partially written 4-byte line.
-        // Check that limit, and also one byte fewer and one byte more.
-        assert_eq!(
-            [11, 12, 13].map(|bytes_max| read(bytes_max).len()),
-            [0, 1, 1]
-        );
-        assert_eq!(
-            newest_matching_lines("{\"user\":\"Alice\"}\n{\"user\":\"Bo\"}\n", "alice")
-                .collect::<Vec<_>>(),
-            [json!({"user": "Alice"})]
-        );
+
+        let mut text = String::new();
+        for number in 0..40 {
+            text += &format!("{{\"change\":\"{number}\"}}\n");
+            text += &"{\"allowed\":false}\n".repeat(number % 7 * 9);
+        }
+        text += "{\"change\":\"partial";
+        std::fs::write(&path, text).expect("the file should be written");
+        let expected: Vec<String> = (0..40).rev().map(|number| number.to_string()).collect();
+
+        for (chunk_bytes, limit) in [(18, 500), (19, 1), (35, 3), (1 << 20, 7), (1 << 20, 500)] {
+            let mut search = Search {
+                filter: EntryFilter::new(EntryKind::Change, ""),
+                limit,
+                before: None,
+                chunk_bytes,
+            };
+
+            let mut changes = Vec::new();
+            loop {
+                let found = search.run(&path).expect("the file should be readable");
+                assert!(found.lines.len() <= limit, "{found:?}");
+                changes.extend(found.lines.iter().map(|line| line["change"].clone()));
+
+                search.before = found.next_before;
+                if search.before.is_none() {
+                    break;
+                }
+            }
+            assert_eq!(changes, expected, "{chunk_bytes} bytes, {limit} lines");
+        }
     }
 }

@@ -342,6 +342,7 @@ fn audit(caller: &Caller, name: &str, api: &'static str, is_allowed: bool) {
             operation: Operation::AlterConfigs,
             resource,
             is_allowed,
+            reason: "decided by the ACLs on the cluster",
         });
     }
 }

@@ -57,7 +57,7 @@ use axum::response::Response;
 pub use connect_workers::{ConnectWorkers, ConnectWorkersError};
 use http_server::{Listener, normalize_path, route_by};
 pub use masking::MaskingRules;
-pub use oidc::OidcConfig;
+pub use oidc::{OidcConfig, OidcTokenKind};
 use service::start_service;
 pub(crate) use service::{ConsoleService, REQUEST_TIMEOUT};
 pub use settings::{Cluster, Settings};

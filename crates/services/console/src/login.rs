@@ -109,8 +109,9 @@ async fn finish_login(
     // Create a session only if the brokers accept the token too.
     service
         .users
-        .authenticate(Some(credentials.clone()), request.client_ip())
-        .await?;
+        .log_in(credentials.clone(), request.client_ip())
+        .await
+        .map_err(|error| explain_rejected_token(error.into()))?;
 
     let session = service
         .sessions
@@ -122,6 +123,17 @@ async fn finish_login(
         request.is_secure(),
     );
     Ok(redirect_to(&then, cookie))
+}
+
+/// Adds the likely fixes to the brokers' rejection of a token that the provider has just issued.
+fn explain_rejected_token(error: HttpError) -> HttpError {
+    if error.status() != 401 {
+        return error;
+    }
+
+    let fix = "check the issuer and audience that the brokers expect. If the provider issues access tokens for its \
+               own API, request the brokers' scope with --console-oidc-scope, or pass --console-oidc-token id";
+    HttpError::new(401, format!("{}; {fix}", error.message()))
 }
 
 /// Returns the `state` and `code` of the provider's redirect, if it completes a login that this browser has started.

@@ -15,7 +15,9 @@ use crate::response::HttpError;
 use auth::{Secret, unverified_user};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use network::{PostForm, TlsClient, fetch_from_identity_provider, random_hex};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use hyper::{Request, StatusCode};
+use network::{TlsClient, fetch, fetch_from_identity_provider, random_hex};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use schema_formats::rest::percent_encode;
@@ -37,8 +39,13 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const MAX_PENDING_LOGINS: usize = 1_000;
 /// The assumed token lifetime if the provider does not specify one.
 const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(5 * 60);
+/// The longest time for which a token is used without a refresh.
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long before expiry a token is refreshed, so that no request uses an expired one.
 const REFRESH_MARGIN: Duration = Duration::from_secs(30);
+const MAX_TOKEN_RESPONSE_BYTES: usize = 1 << 20;
+/// The length of the provider's reason for an error that is shown and logged.
+const MAX_REASON_CHARS: usize = 500;
 
 /// An identity provider and the console's client registration with it.
 #[derive(Debug)]
@@ -51,8 +58,19 @@ pub struct OidcConfig {
     pub client_secret: Secret,
     /// The scopes to request in addition to `openid`.
     pub scope: String,
+    /// The token with which users authenticate to the brokers.
+    pub token_kind: OidcTokenKind,
     /// The TLS client for connections to the provider.
     pub tls: Arc<TlsClient>,
+}
+
+/// Selects one of the tokens that a provider issues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OidcTokenKind {
+    /// The access token if it is a JWT, and otherwise the ID token.
+    Access,
+    /// The ID token. Some providers issue access tokens that are JWTs, but that only their own APIs can validate.
+    Id,
 }
 
 /// The provider's endpoints.
@@ -218,14 +236,13 @@ impl PendingLogins {
             _ => return Err(HttpError::new(403, "this login has expired: log in again")),
         };
 
-        let body = encode_form(&[
+        let grant = [
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", redirect_uri),
-            ("client_id", &oidc.client),
             ("code_verifier", &pending.code_verifier),
-        ]);
-        let response = self.request_token(oidc, &body).await?;
+        ];
+        let response = self.request_token(oidc, &grant).await?;
 
         // The ID token came directly from the provider over TLS, so its signature need not be checked (OpenID Connect,
         // 3.1.3.7).
@@ -237,7 +254,8 @@ impl PendingLogins {
             ));
         }
 
-        Ok((token_from_response(&response, None)?, pending.return_to))
+        let tokens = token_from_response(&response, oidc.token_kind, None)?;
+        Ok((tokens, pending.return_to))
     }
 
     /// Exchanges a refresh token for a new token.
@@ -246,15 +264,13 @@ impl PendingLogins {
         oidc: &OidcConfig,
         renewal: &TokenRefresh,
     ) -> Result<OidcTokens, HttpError> {
-        let body = encode_form(&[
+        let grant = [
             ("grant_type", "refresh_token"),
             ("refresh_token", renewal.token.expose_secret()),
-            ("client_id", &oidc.client),
-        ]);
-        token_from_response(
-            &self.request_token(oidc, &body).await?,
-            Some(&renewal.token),
-        )
+        ];
+        let response = self.request_token(oidc, &grant).await?;
+
+        token_from_response(&response, oidc.token_kind, Some(&renewal.token))
     }
 
     /// Returns the provider's endpoints. The first successful call reads them from its discovery document.
@@ -281,39 +297,81 @@ impl PendingLogins {
         Ok(self.endpoints.get_or_init(|| endpoints))
     }
 
-    async fn request_token(&self, oidc: &OidcConfig, body: &str) -> Result<Value, HttpError> {
+    async fn request_token(
+        &self,
+        oidc: &OidcConfig,
+        grant: &[(&str, &str)],
+    ) -> Result<Value, HttpError> {
         let endpoints = self.endpoints(oidc).await?;
-
-        // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
-        let login = format!(
-            "{}:{}",
-            percent_encode(&oidc.client),
-            percent_encode(oidc.client_secret.expose_secret())
-        );
-        let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
-        let form = PostForm {
-            authorization: &authorization,
-            body,
+        let failed = |reason: String| {
+            let message = format!("failed to get a token from the identity provider: {reason}");
+            HttpError::new(502, message)
         };
 
-        let response = fetch_from_identity_provider(&oidc.tls, &endpoints.token, Some(form)).await;
-        let response = response.map_err(|reason| {
-            HttpError::new(
-                502,
-                format!("failed to get a token from the identity provider: {reason}"),
-            )
-        })?;
+        let request = token_request(&endpoints.token, &oidc.client, &oidc.client_secret, grant)
+            .map_err(|error| failed(error.to_string()))?;
+        let tls = Some(Arc::clone(&oidc.tls));
+        let response = fetch(tls, request, MAX_TOKEN_RESPONSE_BYTES)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
 
-        serde_json::from_slice(&response)
-            .map_err(|_| HttpError::new(502, "the identity provider's response is not valid JSON"))
+        if response.status() != StatusCode::OK {
+            return Err(failed(describe_refusal(response.status(), response.body())));
+        }
+        serde_json::from_slice(response.body())
+            .map_err(|_| failed("its response is not valid JSON".to_owned()))
     }
 }
 
-/// Selects the token to send to the brokers: the access token if it is a JWT, or else the ID token. If the response has
-/// no new refresh token, the previous one (`before`) is kept.
-fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<OidcTokens, HttpError> {
+/// Builds a request to the token endpoint. It names the client in only one way, as RFC 6749, section 2.3 requires.
+fn token_request(
+    url: &str,
+    client: &str,
+    client_secret: &Secret,
+    grant: &[(&str, &str)],
+) -> Result<Request<String>, hyper::http::Error> {
+    let request = Request::post(url)
+        .header(ACCEPT, "application/json")
+        .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+
+    let secret = client_secret.expose_secret();
+    let is_public_client = secret.is_empty();
+    if is_public_client {
+        return request.body(encode_form(&[grant, &[("client_id", client)]].concat()));
+    }
+
+    // RFC 6749, section 2.3.1: the client ID and secret are URL-encoded before they are joined.
+    let login = format!("{}:{}", percent_encode(client), percent_encode(secret));
+    let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
+    request
+        .header(AUTHORIZATION, authorization)
+        .body(encode_form(grant))
+}
+
+/// Describes an error response of the token endpoint (RFC 6749, section 5.2).
+fn describe_refusal(status: StatusCode, body: &[u8]) -> String {
+    // A proxy in front of the provider may respond with a page instead.
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+
+    let mut description = format!("status {status}");
+    for field in ["error", "error_description"] {
+        if let Some(text) = non_empty_text(&body[field]) {
+            description.push_str(": ");
+            description.extend(text.chars().take(MAX_REASON_CHARS));
+        }
+    }
+    description
+}
+
+/// Selects the token to send to the brokers. If the response has no new refresh token, the previous one (`before`) is
+/// kept.
+fn token_from_response(
+    response: &Value,
+    kind: OidcTokenKind,
+    before: Option<&Secret>,
+) -> Result<OidcTokens, HttpError> {
     let token = match non_empty_text(&response["access_token"]) {
-        Some(access_token) if is_jwt(access_token) => Some(access_token),
+        Some(token) if kind == OidcTokenKind::Access && is_jwt(token) => Some(token),
         _ => non_empty_text(&response["id_token"]),
     };
     let token = token.ok_or_else(|| {
@@ -323,8 +381,10 @@ fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<Oidc
         )
     })?;
 
-    let lifetime = match response["expires_in"].as_u64() {
-        Some(seconds) => Duration::from_secs(seconds),
+    // `expires_in` describes the access token, and the ID token can expire earlier.
+    let lifetimes = [response["expires_in"].as_u64(), jwt_lifetime_seconds(token)];
+    let lifetime = match lifetimes.into_iter().flatten().min() {
+        Some(seconds) => Duration::from_secs(seconds).min(MAX_TOKEN_LIFETIME),
         None => DEFAULT_TOKEN_LIFETIME,
     };
     let refresh_token = match non_empty_text(&response["refresh_token"]) {
@@ -340,6 +400,14 @@ fn token_from_response(response: &Value, before: Option<&Secret>) -> Result<Oidc
         token: Secret::new(token),
         refresh,
     })
+}
+
+/// Returns the time from a JWT's `iat` to its `exp`, which does not depend on this machine's clock.
+fn jwt_lifetime_seconds(token: &str) -> Option<u64> {
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?);
+    let claims: Value = serde_json::from_slice(&claims.ok()?).ok()?;
+
+    claims["exp"].as_u64()?.checked_sub(claims["iat"].as_u64()?)
 }
 
 /// Returns whether a token has the three parts of a JWT.
@@ -368,7 +436,7 @@ fn encode_form(fields: &[(&str, &str)]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{OidcProviderEndpoints, local_path_or_root, percent_encode, token_from_response};
+    use super::*;
     use serde_json::json;
 
     #[test]
@@ -414,9 +482,54 @@ mod tests {
     }
 
     #[test]
+    fn token_request_names_the_client_once() {
+        let request = |secret| {
+            let secret = Secret::new(secret);
+            token_request("https://id.example/t", "app", &secret, &[("code", "1")]).unwrap()
+        };
+
+        let confidential = request("a b");
+        let basic = format!("Basic {}", BASE64_STANDARD.encode("app:a%20b"));
+        assert_eq!(confidential.headers()[AUTHORIZATION], basic);
+        assert_eq!(confidential.body(), "code=1");
+
+        let public = request("");
+        assert!(!public.headers().contains_key(AUTHORIZATION));
+        assert_eq!(public.body(), "code=1&client_id=app");
+    }
+
+    #[test]
+    fn refusal_has_the_reason_of_the_provider() {
+        let body = br#"{"error": "invalid_client", "error_description": "the secret has expired"}"#;
+        assert_eq!(
+            describe_refusal(StatusCode::BAD_REQUEST, body),
+            "status 400 Bad Request: invalid_client: the secret has expired"
+        );
+        assert_eq!(
+            describe_refusal(StatusCode::BAD_GATEWAY, b"<html>"),
+            "status 502 Bad Gateway"
+        );
+    }
+
+    #[test]
+    fn selected_id_token_is_refreshed_before_its_own_expiry() {
+        let claims = BASE64_URL_SAFE_NO_PAD.encode(r#"{"iat": 1000, "exp": 4600}"#);
+        let id_token = format!("d.{claims}.f");
+        let response = json!({"access_token": "a.b.c", "id_token": id_token, "refresh_token": "r", "expires_in": 5400});
+
+        let before = Instant::now();
+        let tokens = token_from_response(&response, OidcTokenKind::Id, None).unwrap();
+        assert_eq!(tokens.token.expose_secret(), id_token);
+
+        let refresh = tokens.refresh.unwrap();
+        assert!(!refresh.is_due(before + Duration::from_secs(3500)));
+        assert!(refresh.is_due(Instant::now() + Duration::from_secs(3590)));
+    }
+
+    #[test]
     fn id_token_is_used_if_access_token_is_opaque() {
         let token_from = |response| {
-            token_from_response(&response, None)
+            token_from_response(&response, OidcTokenKind::Access, None)
                 .map(|token| token.token.expose_secret().to_owned())
                 .map_err(|_| ())
         };

@@ -18,6 +18,8 @@ pub struct Settings {
     pub masks: MaskingRules,
     /// The audit log of the console's own node.
     pub audit_log_path: Option<PathBuf>,
+    /// The ID of the console's own node. `None` in a standalone console.
+    pub node_id: Option<i32>,
     /// The SQL engine. Without one, there is no SQL page.
     pub sql: Option<Arc<dyn SqlExecutor>>,
     /// The OIDC identity provider for logins. The brokers must accept its tokens.

@@ -1,6 +1,6 @@
 //! SQL in the console. The binary that starts the console provides the SQL engine.
 
-mod audit;
+pub(crate) mod audit;
 mod catalog;
 mod comments;
 
@@ -9,12 +9,14 @@ use crate::caller::Caller;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
 use crate::sql_executor::{SqlRequest, StatementFuture};
+use audit::{AuditedStatement, Decision};
 use axum::http::Method;
 use catalog::Catalog;
 use comments::blank_leading_comments;
 use http_server::{Body, BodySender, Response};
 use serde::Serialize;
 use serde_json::Value;
+use std::io::ErrorKind;
 
 /// The first words of the statements that change nothing in the cluster. A query may also start with a parenthesis.
 const READ_ONLY_KEYWORDS: [&str; 14] = [
@@ -60,34 +62,31 @@ fn execute(
     settings: Value,
     method: Method,
 ) -> HandlerResult {
-    let Caller {
-        service,
-        ctx,
-        client_ip,
-        credentials,
-    } = caller;
+    let Caller { service, ctx, .. } = &caller;
     let sql = service.settings.sql_executor()?;
 
     let statement = statement.ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
     let statement = blank_leading_comments(statement);
     let is_read_only = is_read_only(&statement);
 
-    if !is_read_only {
-        let restriction = reason_to_reject_changes(&service, &method);
-        // Record the statement before it runs, because it can take effect even if it fails or the client disconnects.
-        audit::record(&service, &ctx, client_ip, &statement, restriction.is_none());
+    let change = (!is_read_only).then(|| AuditedStatement::new(caller.clone(), &statement));
+    if let Some(change) = &change {
+        if let Some(restriction) = reason_to_reject_changes(service, &method) {
+            change.record(Decision::RejectedByConsole(restriction));
 
-        if let Some(restriction) = restriction {
             let message =
                 format!("only queries, SHOW, DESCRIBE and EXPLAIN can run: {restriction}");
             return Err(HttpError::new(403, message));
         }
+
+        // Record the statement before it runs, because it can take effect even if it fails or the client disconnects.
+        change.record(Decision::Submitted);
     }
 
     let request = SqlRequest {
         principal: ctx.user.to_string(),
-        credentials,
-        host: client_ip,
+        credentials: caller.credentials.clone(),
+        host: caller.client_ip,
         client: ctx.client.clone(),
         statement,
         is_read_only,
@@ -96,7 +95,7 @@ fn execute(
     };
     let (lines, body) = Body::streamed();
     let execution = sql.execute(request, lines.clone());
-    tokio::task::spawn_local(run_to_last_line(execution, lines));
+    tokio::task::spawn_local(run_to_last_line(execution, lines, change));
 
     Ok(Response {
         status: 200,
@@ -120,13 +119,23 @@ fn reason_to_reject_changes(service: &ConsoleService, method: &Method) -> Option
 }
 
 /// Runs a statement and sends its outcome, unless the client disconnects first.
-async fn run_to_last_line(execution: StatementFuture, lines: BodySender) {
+async fn run_to_last_line(
+    execution: StatementFuture,
+    lines: BodySender,
+    change: Option<AuditedStatement>,
+) {
     let result = tokio::select! {
         result = execution => result,
         // Watch for the client to disconnect. Waiting for a write to fail is not enough, because a streaming query may
         // never produce a row to write.
         () = lines.closed() => return,
     };
+
+    if let (Some(change), Err(error)) = (change, &result)
+        && error.kind() == ErrorKind::PermissionDenied
+    {
+        change.record(Decision::DeniedByServer);
+    }
 
     let last_line = match result {
         Ok(()) => LastLine::End {},

@@ -29,7 +29,8 @@ pub struct SqlRequest {
     pub masks: MaskingRules,
 }
 
-/// The future that executes a SQL statement. If it fails, the error message is shown to the user.
+/// The future that executes a SQL statement. If it fails, the error message is shown to the user. The
+/// error's kind is `PermissionDenied` if the user lacks a permission.
 pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
 /// The future of [`SqlExecutor::list`].

@@ -408,6 +408,29 @@ fn rate_since(
     (added >= 0 && seconds > 0.0).then(|| added as f64 / seconds)
 }
 
+/// Returns the cleanup policies of those `topics` whose configs the user may describe. The others are not requested,
+/// because each denial would be a line in the audit log for as long as the list is open.
+async fn describe_cleanup_policies(
+    ctx: &UserContext,
+    topics: Vec<&str>,
+) -> Result<BTreeMap<String, String>, client::Error> {
+    let permissions = ctx.admin.topic_authorized_operations(&topics).await?;
+
+    let mut permitted = Vec::new();
+    for (topic, operations) in topics.into_iter().zip(permissions) {
+        if operations.allow(authorizer::Operation::DescribeConfigs) {
+            permitted.push(topic);
+        }
+    }
+    if permitted.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+
+    ctx.admin
+        .describe_topic_config(&permitted, "cleanup.policy")
+        .await
+}
+
 /// Loads the cleanup policies of those `topics` that lack one.
 async fn load_cleanup_policies(ctx: &UserContext, topics: &[&TopicRow]) -> Result<(), HttpError> {
     let missing: Vec<&TopicRow> = topics
@@ -418,10 +441,7 @@ async fn load_cleanup_policies(ctx: &UserContext, topics: &[&TopicRow]) -> Resul
 
     for batch in missing.chunks(MAX_TOPICS_PER_DESCRIBE) {
         let names: Vec<&str> = batch.iter().map(|topic| topic.name.as_str()).collect();
-        let mut policies = ctx
-            .admin
-            .describe_topic_config(&names, "cleanup.policy")
-            .await?;
+        let mut policies = describe_cleanup_policies(ctx, names).await?;
 
         for topic in batch {
             topic

@@ -110,6 +110,31 @@ impl AuthenticatedUsers {
         credentials: Option<Credentials>,
         host: IpAddr,
     ) -> Result<Arc<User>, RegistryError> {
+        self.authenticate_within(LOGIN_CHECK_INTERVAL, credentials, host)
+            .await
+    }
+
+    /// Authenticates a user who starts a session. The cluster verifies the credentials even if they are cached, so an
+    /// old password fails as soon as it has been changed.
+    ///
+    /// # Errors
+    /// See [`AuthenticatedUsers::authenticate`].
+    pub async fn log_in(
+        &self,
+        credentials: Credentials,
+        host: IpAddr,
+    ) -> Result<Arc<User>, RegistryError> {
+        self.authenticate_within(Duration::ZERO, Some(credentials), host)
+            .await
+    }
+
+    /// Authenticates a request. Trusts an earlier verification of its credentials that is younger than `max_age`.
+    async fn authenticate_within(
+        &self,
+        max_age: Duration,
+        credentials: Option<Credentials>,
+        host: IpAddr,
+    ) -> Result<Arc<User>, RegistryError> {
         if let Some(account) = &self.auth_config.service_account {
             return self.log_in_as(account, credentials, host).await;
         }
@@ -126,7 +151,7 @@ impl AuthenticatedUsers {
 
         // A cached login is verified again at intervals. An anonymous user has no credentials to verify.
         if let Some((user, verified_at)) = self.cached_user(&key, login)
-            && (login.is_none() || verified_at.elapsed() < LOGIN_CHECK_INTERVAL)
+            && (login.is_none() || verified_at.elapsed() < max_age)
         {
             return Ok(user);
         }
@@ -414,7 +439,11 @@ impl AuthenticatedUsers {
                     });
                 }
                 LoginAttempt::Rejected => {
-                    let cause = format!("the cluster rejected the login with {credential_kind}");
+                    let cause = if is_password {
+                        "invalid username or password"
+                    } else {
+                        "the cluster rejected the token"
+                    };
                     RegistryError::new(401, format!("authentication failed: {cause}"))
                 }
                 LoginAttempt::NoVerdict(cause) => authentication_unavailable(cause),
@@ -591,6 +620,7 @@ impl User {
             operation: needed.operation,
             resource,
             is_allowed,
+            reason: "decided by the ACLs on the topic or the cluster",
         });
 
         if !is_allowed {

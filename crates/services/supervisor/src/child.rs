@@ -169,7 +169,7 @@ impl NodeConnection {
             resource: decision.resource,
         };
 
-        self.audit(decision.api, &action, decision.is_allowed);
+        self.audit(decision.api, &action, decision.is_allowed, decision.reason);
     }
 
     /// Sends a call to the parent node and returns the response. Exits this process if the node cannot be reached,
@@ -227,7 +227,7 @@ impl NodeApi for NodeConnection {
             })
     }
 
-    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
+    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool, reason: &str) {
         let name = action.resource.name;
         let resource = authorizer::Resource {
             name: &name[..name.floor_char_boundary(NAME_BYTES_MAX)],
@@ -240,6 +240,7 @@ impl NodeApi for NodeConnection {
                 ..*action
             }),
             is_allowed,
+            reason: reason.to_owned(),
         })
     }
 

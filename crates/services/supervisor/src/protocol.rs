@@ -59,7 +59,7 @@ pub trait NodeApi: Send + Sync {
     fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool;
 
     /// Records a decision of the service `api` in the audit log.
-    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool);
+    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool, reason: &str);
 
     /// Records a failed login in the audit log.
     fn audit_failed_login(&self, login: &FailedLogin);
@@ -86,6 +86,7 @@ pub(crate) enum NodeCall {
         api: String,
         action: OwnedAction,
         is_allowed: bool,
+        reason: String,
     },
     /// Asks for the node's TLS files. The response is [`EncodedFiles`], or `null` if the files still have the
     /// [`fingerprint`] that the child knows.

@@ -336,11 +336,12 @@ impl SupervisorShared {
                 api,
                 action,
                 is_allowed,
+                reason,
             } => {
                 if let Some(node) = node
                     && let Some(action) = action.as_action()
                 {
-                    node.audit(&api, &action, is_allowed);
+                    node.audit(&api, &action, is_allowed, &reason);
                 }
                 send(socket, &())
             }

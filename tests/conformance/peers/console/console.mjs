@@ -84,7 +84,7 @@ async function login() {
   await page.getByLabel("Username").fill("alice");
   await page.getByLabel("Password").fill("wrong");
   await page.keyboard.press("Enter");
-  await waitForText(/the cluster rejected the login/);
+  await waitForText(/invalid username or password/);
   await page.getByLabel("Password").fill("ali");
   await page.keyboard.press("Enter");
   await waitForText("0 topics");

@@ -28,6 +28,8 @@ function issueTokens({ nonce }) {
 
 function exchange(form, authorization) {
   if (authorization !== `Basic ${Buffer.from("console:a%20secret").toString("base64")}`) throw new Error("invalid client credentials");
+  // RFC 6749, section 2.3, which Okta enforces.
+  if (form.has("client_id")) throw new Error("the client is named in both the header and the body");
   if (form.get("grant_type") === "refresh_token") {
     if (form.get("refresh_token") !== "again") throw new Error("invalid refresh token");
     renewals += 1;

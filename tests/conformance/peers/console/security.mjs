@@ -2,7 +2,8 @@
 //   node security.mjs CONSOLE READ_ONLY_CONSOLE BROKER THALWEG_BINARY ADMIN_CONFIG thalweg|kafka
 
 import { execFile, spawn } from "node:child_process";
-import { writeFileSync } from "node:fs";
+import { appendFileSync, writeFileSync } from "node:fs";
+import { dirname } from "node:path";
 import { promisify } from "node:util";
 import { DEADLINE, allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
 import { writeHangingTransaction } from "./hanging.mjs";
@@ -118,6 +119,8 @@ async function acls() {
   await page.reload();
   await row("Describe configs").waitFor();
   await check("security-acls");
+  const firstHeading = await page.getByRole("columnheader").first().innerText();
+  ensure(/permission/i.test(firstHeading), `a phone shows the column ${firstHeading} first`);
   await clickInRow("Delete ACL", "Group");
   await waitForText('This removes the last ACL for group "billing"');
   await confirm("Delete", "Deleted the ACL.");
@@ -243,8 +246,9 @@ async function auditLog() {
   await api("admin:adm", "POST", `${base}/api/topics/payments/configs`, { "retention.ms": "86400000" });
   await logIn(`${base}/access/audit?kind=changes`, "admin", "adm");
   for (const change of [
-    "set a SCRAM credential for user billing",
-    "deleted a SCRAM credential of user billing",
+    "created user billing with a SCRAM-SHA-256 password",
+    "changed the SCRAM-SHA-512 password of user billing",
+    "deleted the SCRAM-SHA-256 password of user billing",
     "created ACL DENY User:analytics from 10.0.0.7: WRITE on TOPIC:LITERAL:payroll",
     "deleted ACL ALLOW User:billing from *: READ on GROUP:LITERAL:billing",
     "set quota producer_byte_rate of user billing to 1500000",
@@ -262,6 +266,17 @@ async function auditLog() {
   await page.getByLabel("Filter the audit log").fill("CreateAcls");
   await waitForText(/^1 entry$/);
   await row("User:alice", "Denied", "ALTER CLUSTER").waitFor();
+  await waitForText("This is the audit log of node ");
+  ensure(!(await page.getByText("open the console of that node").count()), "this node is the active controller");
+
+  // Newer entries must not hide older ones, even if one request cannot search them all.
+  const noise = JSON.stringify({ principal: "User:noisy", allowed: false, reason: "x".repeat(1 << 20) });
+  appendFileSync(`${dirname(adminConfig)}/audit.log`, `${noise}\n`.repeat(33));
+  await page.goto(`${base}/access/audit?kind=changes&text=billing+password`);
+  await waitForText("No matching entries in this part of the log");
+  await click("Older entries");
+  await row("created user billing").waitFor();
+  writeFileSync(`${dirname(adminConfig)}/audit.log`, "");
 }
 
 async function partialAccess() {
@@ -286,6 +301,58 @@ async function partialAccess() {
   ensure(!(await lists("topic-list?cached=true")), "an ACL change should discard the snapshots of other users");
 }
 
+/** The list of topics must not fill the audit log with denials of its own requests. */
+async function readerOfTopicList() {
+  if (kind === "kafka") return;
+  await cli("topic create read-only");
+  await cli("acl allow alice read --topic read-only");
+  const policy = async () => {
+    const { rows } = await (await api("alice:ali", "GET", `${base}/api/topic-list?find=read-only`)).json();
+    return rows[0]?.cleanup_policy;
+  };
+  const entries = async (text) => (await (await api("admin:adm", "GET", `${base}/api/access/audit?text=${text}`)).json()).lines;
+
+  await eventually("the reader's ACL", async () => (await policy()) === null);
+  // Lines are written in order, so this denial follows any that the list has caused.
+  await api("alice:ali", "DELETE", `${base}/api/topics/read-only`, {});
+  await eventually("the denied deletion", async () => (await entries("denied+DELETE+TOPIC:read-only")).length > 0);
+  ensure((await entries("alice+DESCRIBE_CONFIGS+TOPIC:read-only")).length === 0, "the list has caused a denial");
+}
+
+async function ownPassword() {
+  await cli("acl allow analytics alter --whole-cluster");
+  await logIn(`${base}/access`, "analytics", "secret");
+  await clickInRow("Change password", "analytics");
+  await dialog.getByLabel("Close the user's connections now").check();
+  await click("Change password");
+  const password = await page.getByLabel("Generated password").inputValue();
+  await awaitLogin("analytics", password, true);
+
+  const oldLogin = await api("", "POST", `${base}/api/session`, { user: "analytics", password: "secret" });
+  ensure(oldLogin.status === 401, `a login with the old password returned ${oldLogin.status}`);
+
+  await page.locator(".notice").getByText(/authentication/).waitFor();
+  await check("the generated password after the session has ended");
+  await click("Done");
+  await waitForText("Your session has ended");
+  await check("an ended session");
+}
+
+async function secondTab() {
+  await logIn(`${base}/topics`, "alice", "ali");
+  const other = await context.newPage();
+  await other.goto(`${base}/topics`);
+  await other.locator(".user", { hasText: "alice" }).waitFor();
+
+  await click("Log out");
+  await other.getByText("Your session has ended").waitFor();
+  await page.getByLabel("Username").fill("admin");
+  await page.getByLabel("Password").fill("adm");
+  await click("Log in");
+  await other.locator(".user", { hasText: "admin" }).waitFor();
+  await other.close();
+}
+
 async function ownUser() {
   await logIn(`${base}/access`, "admin", "adm");
   await click("Create user");
@@ -295,4 +362,7 @@ async function ownUser() {
   await waitForText("This is your own user");
 }
 
-await run(users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog, partialAccess, ownUser);
+await run(
+  users, acls, quotas, deleteUsers, transactions, restrictedAccess, auditLog, partialAccess, readerOfTopicList, ownPassword,
+  secondTab, ownUser,
+);

@@ -2,6 +2,7 @@
 
 use crate::request::caller::Caller;
 use crate::request::change_authorization::GROUP_CONFIGS;
+use auth::{Mechanism, ScramHash};
 use authorizer::Acl;
 use config::topic_keys;
 use controller::VersionedRecord;
@@ -150,11 +151,21 @@ fn describe_change(
 
         MetadataRecord::UserScramCredential(credential) => {
             let user = escape(&credential.name);
-            format!("set a SCRAM credential for user {user}")
+            let mechanism = scram_mechanism_name(credential.mechanism);
+
+            let previous = before.scram_credential(credential.mechanism, &credential.name);
+            if previous.is_some() {
+                format!("changed the {mechanism} password of user {user}")
+            } else if before.has_scram_user(&credential.name) {
+                format!("added a {mechanism} password to user {user}")
+            } else {
+                format!("created user {user} with a {mechanism} password")
+            }
         }
         MetadataRecord::RemoveUserScramCredential(removed) => {
             let user = escape(&removed.name);
-            format!("deleted a SCRAM credential of user {user}")
+            let mechanism = scram_mechanism_name(removed.mechanism);
+            format!("deleted the {mechanism} password of user {user}")
         }
 
         // It is safe to log the token ID, because only the HMAC derived from it is secret.
@@ -168,6 +179,10 @@ fn describe_change(
     };
 
     Some(message)
+}
+
+fn scram_mechanism_name(code: i8) -> &'static str {
+    ScramHash::from_code(code).map_or("SCRAM", |hash| Mechanism::Scram(hash).name())
 }
 
 fn describe_token_change(before: &MetadataImage, token: &DelegationTokenRecord<'_>) -> String {

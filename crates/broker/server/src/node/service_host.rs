@@ -80,7 +80,7 @@ impl ServiceHost {
 
     /// Records in the audit log that a service, such as the REST proxy, allowed or denied `action`. `api` is the name
     /// of the service.
-    pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
+    pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool, reason: &str) {
         let decision = AuditEvent {
             principal: action.principal,
             host: action.host,
@@ -90,7 +90,7 @@ impl ServiceHost {
             operation: action.operation,
             resource: action.resource,
             is_allowed,
-            decision_reason: &"decided by the ACLs on the topic or the cluster",
+            decision_reason: &reason,
         };
 
         let audit = &self.broker.authorization.audit;

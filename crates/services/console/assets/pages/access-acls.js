@@ -10,10 +10,11 @@ import {
 } from "./access-shared.js";
 
 const COLUMNS = [
+  // The permission is first, so that it is on the screen of a phone.
+  { name: "Permission", width: "7.5rem", sortBy: (acl) => acl.permission, render: permissionBadge },
   { name: "Principal", sortBy: (acl) => acl.principal, render: (acl) => h("span", { title: acl.principal }, acl.principal) },
   { name: "Resource", sortBy: (acl) => `${acl.type} ${acl.name}`, render: resourceCell },
   { name: "Operation", sortBy: (acl) => acl.operation, render: (acl) => sentenceCase(acl.operation) },
-  { name: "Permission", width: "8rem", sortBy: (acl) => acl.permission, render: permissionBadge },
   { name: "Host", width: "10rem", sortBy: (acl) => acl.host, render: (acl) => (acl.host === "*" ? h("span.muted", null, "any") : acl.host) },
 ];
 
@@ -26,7 +27,8 @@ export function aclsTab(page) {
     rowButton("Edit ACL", "Pencil", () => editAcls(page, latest, { original: acl })),
     rowButton("Delete ACL", "Trash2", () => deleteAcl(page, latest, acl), "danger"),
   ];
-  const list = table(page, { label: "ACLs", id: aclKey, columns: [...COLUMNS, actionsColumn(buttons)], empty: "No ACLs match the filters." });
+  const columns = [...COLUMNS, actionsColumn(buttons)];
+  const list = table(page, { label: "ACLs", id: aclKey, columns, sortColumn: 1, empty: "No ACLs match the filters." });
   const action = (data) => canChange(data) && button("Create ACL", { kind: "primary", icon: "Plus", onclick: () => editAcls(page, data, {}) });
   const filter = (name, label, options) => select([["", label], ...options],
     { "aria-label": `Filter by ${name}`, value: page.query.get(name) ?? "", onchange: (event) => setParameter(page, name, event.target.value) });

@@ -3,22 +3,17 @@
 import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { plural, time } from "../lib/format.js";
-import { badge, card, emptyState, loading, searchBox, segmented, simpleTable } from "../lib/ui.js";
-import { denied, setParameter } from "./access-shared.js";
+import { badge, button, callout, card, emptyState, loading, searchBox, segmented, simpleTable } from "../lib/ui.js";
+import { denied } from "./access-shared.js";
 
 const KINDS = [["", "All"], ["changes", "Changes"], ["denied", "Denied"]];
 
-function result(line) {
-  if (line.lost_lines) return badge("Lost", "warn");
-  if (line.change) return badge("Change", "info");
-  return line.allowed ? badge("Allowed", "good") : badge("Denied", "bad");
-}
+const RESULT_TONES = { Lost: "warn", Change: "info", Allowed: "good", Denied: "bad" };
 
 function description(line) {
-  if (line.lost_lines) return `${plural(line.lost_lines, "entry", "entries")} could not be written`;
-  if (line.omitted_denials) return `${plural(line.omitted_denials, "more denial", "more denials")} within one minute`;
+  const isDenied = line.result === "Denied";
   return [
-    h("span", { class: line.allowed === false && "bad" }, line.change ?? `${line.allowed ? "" : "Denied: "}${line.operation} ${line.resource}`),
+    h("span", { class: isDenied && "bad" }, isDenied && "Denied: ", line.summary),
     line.repeats && badge(`${line.repeats} more`, null, "Similar entries within one minute are merged"),
     line.reason && h("div.muted", null, line.reason),
   ];
@@ -27,14 +22,14 @@ function description(line) {
 const COLUMNS = [
   { name: "Time", render: (line) => time(line.timestamp, false) },
   { name: "Principal", render: (line) => [line.principal, h("div.muted", { title: line.client_id }, line.host), line.impersonator && h("div.muted", null, `impersonated by ${line.impersonator}`)] },
-  { name: "Result", kind: "wide", render: result },
+  { name: "Result", kind: "wide", render: (line) => badge(line.result, RESULT_TONES[line.result]) },
   { name: "Request", kind: "wide", render: (line) => line.api },
   { name: "Details", render: description },
 ];
 
 export function auditTab(page) {
   const state = { log: null, status: null };
-  const parameters = () => ({ text: page.query.get("text"), kind: page.query.get("kind") });
+  const parameters = () => Object.fromEntries(["text", "kind", "before"].map((name) => [name, page.query.get(name)]));
   let isEnabled = false;
   async function load() {
     if (!isEnabled) return;
@@ -49,8 +44,10 @@ export function auditTab(page) {
     }
   }
   page.every(5000, load);
-  const filter = (name, value) => {
-    setParameter(page, name, value);
+  /** Changes the search. Unless `changes` has `before`, it starts again from the newest entry. */
+  const search = (changes) => {
+    page.setQuery({ ...parameters(), before: null, ...changes }, { replace: true });
+    page.update();
     page.attempt(load);
   };
   const view = (data) => {
@@ -61,19 +58,35 @@ export function auditTab(page) {
     }
     if (state.status) return denied("the audit log", "DESCRIBE and DESCRIBE_CONFIGS");
     if (!state.log) return loading(page);
-    const { lines, limit } = state.log;
-    const empty = card({}, emptyState({ icon: "ScrollText", title: "No matching entries" }));
+    const { lines, next_before: nextBefore } = state.log;
+    const { before } = parameters();
+    const isPartial = Boolean(nextBefore || before);
+    const title = `No matching entries${isPartial ? " in this part of the log" : ""}`;
+    const empty = card({}, emptyState({ icon: "ScrollText", title }));
     return [
-      h("div.tools", null,
-        searchBox("Filter the audit log", { value: page.query.get("text") ?? "", oninput: (event) => filter("text", event.target.value) }),
-        segmented("Kind of entry", KINDS, page.query.get("kind") ?? "", (kind) => filter("kind", kind)),
-        h("span.end.muted", null, `${lines.length === limit ? "Newest " : ""}${plural(lines.length, "entry", "entries")}`)),
+      controllerNotice(state.log),
+      h("div.tools", { "data-key": "tools" },
+        searchBox("Filter the audit log", { value: page.query.get("text") ?? "", oninput: (event) => search({ text: event.target.value }) }),
+        segmented("Kind of entry", KINDS, page.query.get("kind") ?? "", (kind) => search({ kind })),
+        h("span.end.muted", null, plural(lines.length, "entry", "entries"), isPartial && " in this part of the log"),
+        before && button("Newest entries", { "data-key": "newest", onclick: () => search({}) }),
+        nextBefore && button("Older entries", { "data-key": "older", onclick: () => search({ before: nextBefore }) })),
       h("div.audit", null, simpleTable({ label: "Audit log", columns: COLUMNS, rows: lines, empty })),
-      h("p.muted", null, "This is the end of one node's audit log. Each node records the requests that it handles, ",
-        "and the active controller records what changed in topics, configs, users, ACLs and quotas."),
+      h("p.muted", null, `This is the audit log of ${state.log.node === null ? "one node" : `node ${state.log.node}`}. `,
+        "Each node records the requests that it handles, and the controller that is active at the time records what ",
+        "changed in topics, configs, users, ACLs and quotas. A submitted SQL statement can still have failed."),
     ];
   };
   return { view };
+}
+
+/** Names the node whose log has the cluster's changes, unless that is this node. */
+function controllerNotice({ node, active_controller: controller }) {
+  if (!controller || controller.id === node) return null;
+
+  const name = `node ${controller.id}${controller.host ? ` (${controller.host})` : ""}`;
+  return callout("info", "Changes to topics, configs, users, ACLs and quotas are now recorded by the active controller, ",
+    h("strong", null, name), ". To see them, open the console of that node, or read its audit log file.");
 }
 
 function disabled() {

@@ -18,7 +18,9 @@ function allUsers(data) {
   };
   for (const { name, mechanisms } of data.users) entry(`User:${name}`).mechanisms = mechanisms.toSorted();
   for (const acl of itemsOf(data.acls)) entry(acl.principal).acls.push(acl);
-  for (const quota of itemsOf(data.quotas)) if (quota.entity.user) entry(`User:${quota.entity.user}`).quotas.push(quota);
+  // `*` means all users in an ACL, but not in a quota.
+  const userQuotas = itemsOf(data.quotas).filter(({ entity }) => entity.user && entity.user !== "*");
+  for (const quota of userQuotas) entry(`User:${quota.entity.user}`).quotas.push(quota);
   return [...users.values()];
 }
 
@@ -85,7 +87,8 @@ function setPassword(page, user) {
     danger: Boolean(user),
     fields: () => [
       user
-        ? callout("warn", "The old password stops working immediately. Open connections are closed after a grace period.",
+        ? callout("warn", "New connections and console logins with the old password fail immediately. ",
+          "HTTP sessions end within 10 seconds, and open connections are closed after a grace period.",
           user.principal === page.session.user && " This is your own user: log in again afterward.")
         : field("Name", h("input", { name: "user", required: true, autofocus: true, autocomplete: "off" })),
       field("Password", h("input", { name: "password", type: "password", autocomplete: "new-password" }),
@@ -95,22 +98,26 @@ function setPassword(page, user) {
     ],
     submit: async (values) => {
       const body = { name: values.user?.trim(), password: values.password || null, mechanism: values.mechanism || null, revoke: Boolean(values.revoke) };
-      const { name, password } = await post(user ? path("api", "access", "users", user.name) : "/api/access/users", body);
-      if (password) showPassword(page, name, password);
+      const { name, password, warning } = await post(user ? path("api", "access", "users", user.name) : "/api/access/users", body);
+      if (password) showPassword(page, name, password, warning);
       return user ? `Changed the password of ${name}.` : `Created user ${name}.`;
     },
   });
 }
 
-function showPassword(page, name, password) {
+function showPassword(page, name, password, warning) {
   const close = () => {
     page.dialog = null;
+    page.isPinned = false;
     page.update();
   };
+  // A change of your own password ends your session, and the login form must not replace the new password.
+  page.isPinned = true;
   const copy = () => navigator.clipboard.writeText(password).then(() => page.toast("Copied the password."));
   page.dialog = () => h("dialog", { "data-key": "password", "aria-labelledby": "dialog-title", onclose: close },
     h("h2", { id: "dialog-title" }, `Password of ${name}`),
     callout("warn", "Store the password now. It cannot be shown again."),
+    warning && callout("bad", warning),
     field("Generated password", h("input.data", { value: password, readonly: true, onclick: (event) => event.target.select() })),
     h("div.buttons", null, navigator.clipboard && button("Copy", { icon: "Copy", onclick: copy }),
       button("Done", { kind: "primary", onclick: close })));

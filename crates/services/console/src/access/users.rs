@@ -20,6 +20,9 @@ struct PasswordSet<'a> {
     name: &'a str,
     /// The password, if it was generated.
     password: Option<String>,
+    /// The reason that the user's logins may not have been revoked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -91,15 +94,26 @@ async fn set_password(
     ctx.admin
         .replace_scram_password(name, &password, &hashes, previous)
         .await?;
-    if revokes_logins {
-        ctx.admin
+
+    let mut warning = None;
+    if revokes_logins
+        && let Err(error) = ctx
+            .admin
             .revoke_scram_logins(name, hashes[0], &password)
-            .await?;
+            .await
+    {
+        // Without the generated password, users who have changed their own could not log in to try again.
+        let is_own_user = ctx.user.to_string() == format!("User:{name}");
+        if !(is_generated && is_own_user) {
+            return Err(error.into());
+        }
+        warning = Some(error.to_string());
     }
 
     Ok(ok_json_response(&PasswordSet {
         name,
         password: is_generated.then_some(password),
+        warning,
     }))
 }
 

@@ -3,76 +3,120 @@
 //! An entry has a statement's kind and object. The rest is omitted, because literals and comments can hold secrets.
 
 use super::comments::skip_comments;
-use crate::{ConsoleService, UserContext};
+use crate::caller::Caller;
 use authorizer::{Operation, Resource};
 use regex::Regex;
 use schema_registry::AuthzDecision;
-use std::net::IpAddr;
 use std::sync::LazyLock;
 
-const API: &str = "SubmitSqlStatement";
-const VERBS: &str = "ALTER ASSERT COPY CREATE DELETE DROP INSERT PAUSE RESUME TERMINATE UPDATE";
+pub(crate) const API: &str = "SubmitSqlStatement";
+const UNKNOWN_STATEMENT: &str = "OTHER";
+const VERBS: &str =
+    "ALTER ASSERT COPY CREATE DELETE DROP INSERT PAUSE REFRESH RESUME TERMINATE UPDATE";
 /// The words that can stand between a statement's verb and its object.
 const QUALIFIERS: &str = "CONNECTOR EXISTS FROM IF INTO MATERIALIZED NOT OR QUERY REPLACE SINK SOURCE STREAM TABLE TOPIC TYPE VIEW";
+/// The words after the object of a DROP that widen its effect.
+const DROP_OPTIONS: &str = "CASCADE DELETE TOPIC";
 const MAX_WORDS: usize = 10;
 const MAX_NAME_CHARS: usize = 255;
 
-/// Matches a leading keyword, name, quoted name or variable reference.
+/// Matches a leading keyword, or a name whose parts may be quoted or have variable references.
 static WORD: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"^(?:(?:[A-Za-z0-9_.]|\$\{[A-Za-z0-9_]+\})+|`[^`\n]*`|"[^"\n]*")"#)
-        .expect("the pattern is valid")
+    let part = r#"(?:(?:[A-Za-z0-9_]|\$\{[A-Za-z0-9_]+\})+|(?:`[^`\n]*`)+|(?:"[^"\n]*")+)"#;
+    Regex::new(&format!(r"^{part}(?:\.{part})*")).expect("the pattern is valid")
 });
 
-/// Logs a statement, and reports it to the node's audit log if there is one. `is_allowed` says whether the console
-/// passes the statement on. The SQL server records its own permission checks.
-pub(super) fn record(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    client_ip: IpAddr,
-    sql: &str,
-    is_allowed: bool,
-) {
-    let statement = kind_and_object(sql);
-    let principal = &ctx.user.to_string();
-    let cluster = service.settings.cluster_name.as_deref();
-    tracing::info!(principal, %client_ip, cluster, statement, api = API, allowed = is_allowed, "SQL change requested");
-
-    let Some(audit) = &service.audit_callback else {
-        return;
-    };
-
-    let operation = match statement.split(' ').next() {
-        Some("CREATE") => Operation::Create,
-        Some("DROP") => Operation::Delete,
-        _ => Operation::Alter,
-    };
-    let resource = Resource {
-        name: &format!("sql/{statement}"),
-        ..Resource::CLUSTER
-    };
-    audit(&AuthzDecision {
-        api: API,
-        principal,
-        client_ip,
-        operation,
-        resource,
-        is_allowed,
-    });
+/// A statement that can change the cluster, and the user who has sent it.
+pub(super) struct AuditedStatement {
+    caller: Caller,
+    kind_and_object: String,
 }
 
-/// Returns a statement up to the name of its object, such as `DROP TABLE prices`, or `OTHER` if its verb is unknown.
+#[derive(Clone, Copy)]
+pub(super) enum Decision {
+    Submitted,
+    /// Holds the reason.
+    RejectedByConsole(&'static str),
+    /// Follows [`Decision::Submitted`].
+    DeniedByServer,
+}
+
+impl AuditedStatement {
+    pub(super) fn new(caller: Caller, sql: &str) -> AuditedStatement {
+        AuditedStatement {
+            caller,
+            kind_and_object: kind_and_object(sql),
+        }
+    }
+
+    /// Logs a decision about the statement, and reports it to the node's audit log if there is one.
+    pub(super) fn record(&self, decision: Decision) {
+        let (is_allowed, reason) = match decision {
+            Decision::Submitted => (true, "passed to the SQL server, which can still reject it"),
+            Decision::RejectedByConsole(reason) => (false, reason),
+            // The server's message is omitted, because it could quote the statement.
+            Decision::DeniedByServer => (false, "the SQL server found a permission missing"),
+        };
+
+        let Caller { service, ctx, .. } = &self.caller;
+        let client_ip = self.caller.client_ip;
+        let statement = &self.kind_and_object;
+        let principal = &ctx.user.to_string();
+        let cluster = service.settings.cluster_name.as_deref();
+        tracing::info!(
+            principal, %client_ip, cluster, statement, api = API, allowed = is_allowed, reason, "SQL change requested"
+        );
+
+        let Some(audit) = &service.audit_callback else {
+            return;
+        };
+
+        let operation = match statement.split(' ').next() {
+            Some("CREATE") => Operation::Create,
+            Some("DROP") => Operation::Delete,
+            _ => Operation::Alter,
+        };
+        let resource = Resource {
+            name: &format!("sql/{statement}"),
+            ..Resource::CLUSTER
+        };
+        audit(&AuthzDecision {
+            api: API,
+            principal,
+            client_ip,
+            operation,
+            resource,
+            is_allowed,
+            reason,
+        });
+    }
+}
+
+/// Returns the statement that the resource of an audit entry stands for.
+pub(crate) fn describe_resource(resource: &str) -> &str {
+    match resource.strip_prefix("CLUSTER:sql/") {
+        Some(UNKNOWN_STATEMENT) => "Unrecognized statement",
+        Some(statement) => statement,
+        None => resource,
+    }
+}
+
+/// Returns a statement up to the name of its object, such as `CREATE TABLE prices`, or `OTHER` if its verb is
+/// unknown. A DROP keeps its options.
 fn kind_and_object(statement: &str) -> String {
     let Some((first_word, mut rest)) = next_word(statement) else {
-        return "OTHER".to_owned();
+        return UNKNOWN_STATEMENT.to_owned();
     };
     let Some(verb) = find_keyword(VERBS, first_word) else {
-        return "OTHER".to_owned();
+        return UNKNOWN_STATEMENT.to_owned();
     };
 
     let mut words = vec![verb.to_owned()];
     while words.len() < MAX_WORDS
         && let Some((word, after_word)) = next_word(rest)
     {
+        rest = after_word;
+
         let Some(qualifier) = find_keyword(QUALIFIERS, word) else {
             let object_name = word.chars().take(MAX_NAME_CHARS).collect();
             words.push(object_name);
@@ -80,8 +124,17 @@ fn kind_and_object(statement: &str) -> String {
         };
 
         words.push(qualifier.to_owned());
+    }
+
+    while verb == "DROP"
+        && words.len() < MAX_WORDS
+        && let Some((word, after_word)) = next_word(rest)
+        && let Some(option) = find_keyword(DROP_OPTIONS, word)
+    {
+        words.push(option.to_owned());
         rest = after_word;
     }
+
     words.join(" ")
 }
 
@@ -118,6 +171,12 @@ mod tests {
                 "INSERT INTO t_${n} VALUES ('hunter2', 1234)",
                 "INSERT INTO t_${n}",
             ),
+            (
+                r#"drop view "public"."p""v" /* hunter2 */ cascade"#,
+                r#"DROP VIEW "public"."p""v" CASCADE"#,
+            ),
+            ("DROP TABLE t delete topic;", "DROP TABLE t DELETE TOPIC"),
+            ("refresh materialized view v", "REFRESH MATERIALIZED VIEW v"),
             ("TERMINATE CSAS_A_1;", "TERMINATE CSAS_A_1"),
             ("ALTER SYSTEM 'password'='hunter2'", "ALTER SYSTEM"),
             ("COPY (SELECT 'hunter2') TO 'f'", "COPY"),

@@ -146,4 +146,6 @@ pub struct AuthzDecision<'a> {
     pub resource: Resource<'a>,
     /// Whether the operation was allowed.
     pub is_allowed: bool,
+    /// What has decided.
+    pub reason: &'a str,
 }

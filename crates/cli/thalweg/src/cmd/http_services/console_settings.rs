@@ -5,7 +5,7 @@ use auth::{Mechanism, Secret};
 use clap::Args;
 use cli_common::output::Failure;
 use config::Properties;
-use console::{ConnectWorkers, MaskingRules, OidcConfig, Settings};
+use console::{ConnectWorkers, MaskingRules, OidcConfig, OidcTokenKind, Settings};
 use network::{TlsClient, TlsSettings};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,6 +32,9 @@ pub(crate) struct ConsoleOptions {
     /// Scopes to request in addition to openid
     #[arg(long, value_name = "SCOPES", requires = "console_oidc")]
     console_oidc_scope: Option<String>,
+    /// The provider's token with which users authenticate to the brokers [default: access, if that token is a JWT]
+    #[arg(long, value_name = "KIND", requires = "console_oidc", value_parser = ["access", "id"])]
+    console_oidc_token: Option<String>,
     /// A PEM file with the CA of the provider's certificate [default: the system's CAs]
     #[arg(long, value_name = "FILE", requires = "console_oidc")]
     console_oidc_ca: Option<String>,
@@ -84,6 +87,7 @@ impl ConsoleOptions {
             ("oidc.client.id", self.console_oidc_client.clone()),
             ("oidc.client.secret", oidc_secret),
             ("oidc.scope", self.console_oidc_scope.clone()),
+            ("oidc.token", self.console_oidc_token.clone()),
             ("oidc.ca.file", self.console_oidc_ca.clone()),
             ("url", self.console_url.clone()),
             ("connect.urls", self.console_connect.clone()),
@@ -145,6 +149,7 @@ pub(crate) fn read_console_settings<'c>(
         is_read_only,
         masks,
         audit_log_path: audit_log_path.map(PathBuf::from),
+        node_id: config("node.id").and_then(|id| id.trim().parse().ok()),
         sql: None,
         oidc: oidc.map(Arc::new),
         url: value("url").map(str::to_owned),
@@ -169,12 +174,23 @@ fn read_oidc_config<'c>(
     };
     require_oauth(access)?;
 
+    let token_kind = match value("oidc.token").map(str::trim) {
+        None | Some("access") => OidcTokenKind::Access,
+        Some("id") => OidcTokenKind::Id,
+        Some(_) => {
+            return Err(Failure::msg(
+                "thalweg.console.oidc.token must be access or id",
+            ));
+        }
+    };
+
     let tls = tls_client(value("oidc.ca.file"), "thalweg.console.oidc.ca.file")?;
     Ok(Some(OidcConfig {
         issuer: issuer.to_owned(),
         client: client.to_owned(),
         client_secret: Secret::new(value("oidc.client.secret").unwrap_or_default()),
         scope: value("oidc.scope").unwrap_or_default().to_owned(),
+        token_kind,
         tls: Arc::new(tls),
     }))
 }

@@ -247,10 +247,14 @@ fn without_prefix(message: &str, prefix: &str) -> Option<String> {
 }
 
 async fn start(server: &SqlServer, body: &Value) -> io::Result<StatementResponse> {
-    server
-        .execute(body, ROW_BYTES_MAX)
-        .await
-        .map_err(|error| io::Error::other(error.message))
+    let started = server.execute(body, ROW_BYTES_MAX).await;
+    started.map_err(|error| {
+        if error.is_forbidden {
+            io::Error::new(io::ErrorKind::PermissionDenied, error.message)
+        } else {
+            io::Error::other(error.message)
+        }
+    })
 }
 
 /// Fails if the console is configured to hide fields in one of `topics`.

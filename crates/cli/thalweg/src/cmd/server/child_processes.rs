@@ -230,8 +230,8 @@ fn console_settings(config: &NodeConfig) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
 
     for row in config::broker_rows() {
-        let is_for_console =
-            row.name.starts_with("thalweg.console.") || row.name == "thalweg.audit.log";
+        let is_for_console = row.name.starts_with("thalweg.console.")
+            || matches!(row.name, "thalweg.audit.log" | "node.id");
         if is_for_console && let Some(value) = config.value(row.name) {
             settings.insert(row.name.to_owned(), value.to_owned());
         }
@@ -629,8 +629,8 @@ impl NodeApi for ServiceHostAdapter {
         self.0.authorize(api, action)
     }
 
-    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
-        self.0.audit(api, action, is_allowed);
+    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool, reason: &str) {
+        self.0.audit(api, action, is_allowed, reason);
     }
 
     fn audit_failed_login(&self, login: &FailedLogin) {
