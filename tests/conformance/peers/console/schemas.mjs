@@ -284,6 +284,9 @@ async function readOnlyAndForeignRegistry() {
   const register = (url) => post(`${url}/api/schemas/subjects/notes-value/versions`, { schema: '"string"' });
   await page.goto(`${readOnly}/schemas/customers-value/check`);
   await click("Check compatibility");
+  await waitForText(/already the latest version/);
+  await fill("Schema", avro(NAME, EMAIL, { name: "note", type: "string", default: "" }));
+  await click("Check compatibility");
   await waitForText("Compatible under FULL");
   ensure((await countButtons(/New version|Delete|Edit|Register/)) === 0, "a read-only console offers changes");
   await expectStatus(register(readOnly), 403, "read-only");
