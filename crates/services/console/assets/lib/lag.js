@@ -1,5 +1,6 @@
 // Status badges of consumer groups.
 
+import { time } from "./format.js";
 import { badge } from "./ui.js";
 
 /** The label and tone for each `lag.trend.state`. */
@@ -25,6 +26,9 @@ export function lagBadge(lag) {
   if (!tone && lag.seconds >= FAR_BEHIND_SECONDS) return badge("Far behind", "warn", title);
   return label ? badge(label, tone, title) : null;
 }
+
+/** Returns when a lag was measured, such as "as of 12:01:05", or null. In lists, that is up to a minute ago. */
+export const lagAge = (lag) => (lag?.at_ms ? `as of ${time(lag.at_ms, false)}` : null);
 
 /** Renders a group's state, such as Stable. */
 export function stateBadge(state) {
