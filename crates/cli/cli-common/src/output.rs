@@ -1,4 +1,7 @@
 //! Terminal output: messages, tables, JSON lines and progress.
+//!
+//! Any text may be passed to these functions. They escape it on standard error, and on standard output if that is a
+//! terminal. A pipe or a file gets the exact text, except in tables, which have one line per row.
 
 use crate::progress::bar_style;
 use crate::style::{Style, stdout_has_color};
@@ -7,6 +10,9 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::sync::LazyLock;
+use telemetry::is_terminal_control;
+pub use telemetry::sanitize_for_terminal;
 use tokio::time::Instant;
 
 /// The output format.
@@ -59,13 +65,42 @@ impl<E: std::error::Error + 'static> From<E> for Failure {
 
 /// Prints one line of text.
 pub fn print_line(text: impl Display) -> Result<(), Failure> {
-    writeln!(io::stdout().lock(), "{text}").map_err(Failure::from)
+    write_line(escape_for_stdout(text))
+}
+
+/// Prints one line: `label` in the color of `style`, followed by `text`.
+pub fn print_styled(style: Style, label: impl Display, text: impl Display) -> Result<(), Failure> {
+    let label = style.paint(escape_for_stdout(label), stdout_has_color());
+    write_line(label + &escape_for_stdout(text))
+}
+
+fn write_line(line: String) -> Result<(), Failure> {
+    writeln!(io::stdout().lock(), "{line}").map_err(Failure::from)
+}
+
+fn escape_for_stdout(text: impl Display) -> String {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+
+    if *IS_TERMINAL {
+        escape_text(text)
+    } else {
+        text.to_string()
+    }
+}
+
+fn escape_text(text: impl Display) -> String {
+    escape_for_terminal(text.to_string().as_bytes()).into_owned()
+}
+
+/// Prints a message to stderr, after the program's name.
+pub fn print_notice(message: impl Display) {
+    eprintln!("thalweg: {}", escape_text(message));
 }
 
 /// Prints a message to stderr that explains why a result is empty. Prints nothing if the output format is JSON.
 pub fn print_empty_notice(format: OutputFormat, sentence: &str) {
     if format == OutputFormat::Text {
-        eprintln!("thalweg: {sentence}");
+        print_notice(sentence);
     }
 }
 
@@ -77,7 +112,7 @@ pub fn print_error(message: impl Display) {
     } else {
         "thalweg:"
     };
-    eprintln!("{} {message}", Style::Bad.stderr(prefix));
+    eprintln!("{} {}", Style::Bad.stderr(prefix), escape_text(message));
 }
 
 /// Prints a warning to stderr, with a prefix chosen as in [`print_error`].
@@ -87,7 +122,7 @@ pub fn print_warning(message: impl Display) {
     } else {
         "thalweg:"
     };
-    eprintln!("{} {message}", Style::Warning.stderr(prefix));
+    eprintln!("{} {}", Style::Warning.stderr(prefix), escape_text(message));
 }
 
 /// Prints the result of a command as `value` or as `sentence`, depending on the output format.
@@ -123,28 +158,28 @@ pub fn bytes_to_hex_json(bytes: &[u8]) -> Value {
     json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()})
 }
 
-/// Sanitizes untrusted text, such as a client ID, for the terminal by escaping control characters and bidirectional
-/// overrides.
-pub fn sanitize_for_terminal(text: &str) -> Cow<'_, str> {
-    if !text.contains(is_terminal_control) {
+/// Escapes everything in `bytes` that a terminal would act on, except line feeds and tabs. Characters are escaped as in
+/// JSON, so JSON text keeps its meaning. A byte that is not part of valid UTF-8 becomes `\xNN`.
+pub fn escape_for_terminal(bytes: &[u8]) -> Cow<'_, str> {
+    let needs_escape = |c: char| is_terminal_control(c) && !matches!(c, '\n' | '\t');
+    if let Ok(text) = std::str::from_utf8(bytes)
+        && !text.contains(needs_escape)
+    {
         return Cow::Borrowed(text);
     }
 
-    let mut sanitized = String::new();
-    for c in text.chars() {
-        if is_terminal_control(c) {
-            sanitized.extend(c.escape_default());
-        } else {
-            sanitized.push(c);
+    let mut escaped = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\r' => escaped.push_str(r"\r"),
+                c if needs_escape(c) => escaped.push_str(&format!("\\u{:04x}", u32::from(c))),
+                c => escaped.push(c),
+            }
         }
+        escaped.extend(chunk.invalid().escape_ascii().map(char::from));
     }
-    Cow::Owned(sanitized)
-}
-
-fn is_terminal_control(c: char) -> bool {
-    let is_bidirectional_override =
-        matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    c.is_control() || is_bidirectional_override
+    Cow::Owned(escaped)
 }
 
 /// Prints a table. On a terminal, it is colored and fitted to the width; otherwise each row is one plain line. Cells
@@ -154,8 +189,15 @@ pub fn print_table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failur
     let width =
         terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0));
 
-    for line in crate::table::render(headings, &rows, width, stdout_has_color()) {
-        print_line(line)?;
+    let headings: Vec<_> = headings
+        .iter()
+        .copied()
+        .map(sanitize_for_terminal)
+        .collect();
+    let headings: Vec<&str> = headings.iter().map(AsRef::as_ref).collect();
+
+    for line in crate::table::render(&headings, &rows, width, stdout_has_color()) {
+        write_line(line)?;
     }
     Ok(())
 }
@@ -290,6 +332,24 @@ pub fn format_bytes(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn terminal_gets_no_control_characters_except_line_feeds_and_tabs() {
+        assert_eq!(escape_for_terminal("é\tb\n".as_bytes()), "é\tb\n");
+        assert_eq!(
+            escape_for_terminal(b"\x1b[31m\r\x9b\xc2\x9b\xe2\x80\xae"),
+            r"\u001b[31m\r\x9b\u009b\u202e"
+        );
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let value = json!({"name": "\u{1b}\u{7f}\u{9b}\u{202e}\\"});
+        let escaped = escape_text(&value);
+
+        assert!(!escaped.contains(is_terminal_control), "{escaped}");
+        assert_eq!(serde_json::from_str::<Value>(&escaped).ok(), Some(value));
+    }
 
     #[test]
     fn consecutive_partitions_are_formatted_as_ranges() {

@@ -31,15 +31,8 @@ pub enum Style {
 }
 
 impl Style {
-    /// Formats `text` for standard output.
-    #[must_use]
-    pub fn stdout(self, text: impl Display) -> String {
-        self.paint(text, stdout_has_color())
-    }
-
     /// Formats `text` for standard error.
-    #[must_use]
-    pub fn stderr(self, text: impl Display) -> String {
+    pub(crate) fn stderr(self, text: impl Display) -> String {
         self.paint(
             text,
             AutoStream::choice(&io::stderr()) != ColorChoice::Never,

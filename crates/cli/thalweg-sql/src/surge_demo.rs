@@ -10,7 +10,7 @@ use client::{
 use schema_registry::ClusterConnectionConfig;
 use sql_server::{Engine, QueryOptions};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use streams::dsl::Datum;
@@ -228,11 +228,11 @@ async fn watch_prices(client: &Client) -> Result<(), Failure> {
         tokio::select! {
             polled = prices.poll() => polled?,
             _ = ticks.tick() => {
-                let mut rows = prices.format_top_rows();
+                let rows = prices.format_top_rows();
 
                 if printed_lines > 0 && is_terminal {
                     // Move the cursor back to the first row and clear everything below it.
-                    rows[0].insert_str(0, &format!("\x1b[{printed_lines}A\x1b[J"));
+                    write!(io::stdout(), "\x1b[{printed_lines}A\x1b[J")?;
                 }
                 printed_lines = rows.len();
                 rows.into_iter().try_for_each(print_line)?;

@@ -5,6 +5,7 @@
 //! copy per thread ([`Sharded`]). A scrape adds these up, and `prometheus-client` encodes the result.
 
 mod catalog;
+mod escape;
 mod exporter_compat;
 mod format;
 mod logs;
@@ -15,6 +16,7 @@ mod sharded;
 mod stderr;
 
 pub use catalog::{CATALOG, MetricDefinition, render_markdown_tables};
+pub use escape::{is_terminal_control, sanitize_for_terminal, shell_quote};
 pub use exporter_compat::{
     ClientMetricLabels, ClientMetricName, EXPORTED, ExportedMetric, PrometheusWriter, ServiceStatus,
 };

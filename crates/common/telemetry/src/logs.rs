@@ -253,7 +253,10 @@ pub fn init_logs(format: LogFormat, levels: &LogLevels) {
     let (filter, handle) = reload::Layer::new(levels.to_target_filter());
     let lines = fmt::layer().with_writer(|| crate::stderr::LogWriter);
     let lines = match format {
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        LogFormat::Text => lines
+            .with_ansi(std::io::stderr().is_terminal())
+            .fmt_fields(crate::escape::SanitizedFields)
+            .boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
 

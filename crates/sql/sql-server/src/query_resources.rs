@@ -137,8 +137,8 @@ pub(crate) fn authorize(
     topics.push(dead_letter_topic(application));
 
     require_resources(author, application, &topics).map_err(|error| {
-        let user = author.user.name();
-        let names = format!("'{}*'", application_prefix(query));
+        let user = telemetry::shell_quote(author.user.name());
+        let names = telemetry::shell_quote(&format!("{}*", application_prefix(query)));
         Error::Forbidden(format!(
             "{error}; a query needs a group, transactional IDs and topics of its own, which this command allows: \
              thalweg acl allow {user} all --topic {names} --group {names} --transactional-id {names}"

@@ -10,6 +10,7 @@ pub(crate) use args::ConsumeArgs;
 use cli_common::output::Failure;
 use consume_loop::ConsumeLoop;
 use print::RecordPrinter;
+use std::io::{self, IsTerminal};
 use until::Until;
 
 pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
@@ -36,6 +37,7 @@ pub(crate) async fn run(mut command: ConsumeArgs) -> Result<(), Failure> {
         filter: command.filter.clone(),
         // A group commits the records that do not match, so it would skip those that could not be decoded.
         requires_registry: command.filter.is_some() && command.group.is_some(),
+        is_terminal: io::stdout().is_terminal(),
     };
 
     match &command.share {

@@ -241,12 +241,9 @@ fn print_finding(finding: &Finding, format: OutputFormat) -> Result<(), Failure>
         );
     }
 
-    output::print_line(format_args!(
-        "{} {}: {}",
-        style.stdout(format_args!("{severity}:")),
-        output::sanitize_for_terminal(subject),
-        output::sanitize_for_terminal(cause)
-    ))?;
+    let summary = format!(" {subject}: {cause}");
+    let summary = output::sanitize_for_terminal(&summary);
+    output::print_styled(style, format_args!("{severity}:"), summary)?;
     output::print_line(format_args!("  {}", output::sanitize_for_terminal(fix)))
 }
 

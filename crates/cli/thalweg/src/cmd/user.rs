@@ -13,6 +13,7 @@ use clap::{Args, Subcommand};
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, sanitize_for_terminal};
+use cli_common::shell_command::shell_quote;
 use client::{Admin, ErrorCode};
 use password::PasswordArgs;
 use serde_json::json;
@@ -112,7 +113,8 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), Failure> {
             let name = &args.name;
             if !admin.scram_hashes(name).await?.is_empty() {
                 return Err(Failure::msg(format!(
-                    "user {name} already exists: to change the password, run `thalweg user set-password {name}`"
+                    "user {name} already exists: to change the password, run `thalweg user set-password {}`",
+                    shell_quote(name)
                 )));
             }
             set_password(&admin, args, &[]).await.map(drop)

@@ -6,6 +6,7 @@ use crate::reply::{ProxyError, Reply, V2_CONTENT_TYPE, V2Result};
 use crate::v2::{V2Request, accepted_format};
 use axum::extract::Path;
 use client::Start;
+use schema_formats::rest::percent_encode;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
@@ -19,7 +20,11 @@ pub(crate) async fn create(request: V2Request, Path(group): Path<String>) -> V2R
         .create(budgets, &proxy.user.account(), &group, &new)?;
 
     let base = proxy.base_url(&request.http);
-    let uri = format!("{base}/consumers/{group}/instances/{name}");
+    let uri = format!(
+        "{base}/consumers/{}/instances/{}",
+        percent_encode(&group),
+        percent_encode(&name)
+    );
     Ok(Reply::v2(json!({"instance_id": name, "base_uri": uri})))
 }
 

@@ -58,16 +58,11 @@ pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), 
         }))?;
     } else {
         if is_healthy {
-            output::print_line(format_args!(
-                "{} {}",
-                Style::Good.stdout("healthy:"),
-                sizes.join(", ")
-            ))?;
+            let sizes = format_args!(" {}", sizes.join(", "));
+            output::print_styled(Style::Good, "healthy:", sizes)?;
         }
 
-        format_findings(&findings)
-            .iter()
-            .try_for_each(output::print_line)?;
+        print_findings(&findings)?;
     }
 
     if is_healthy {
@@ -77,38 +72,39 @@ pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), 
     }
 }
 
-fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
-    let mut lines = Vec::new();
+fn print_findings(findings: &[HealthFinding]) -> Result<(), Failure> {
     for finding in findings.iter().take(MAX_LISTED_FINDINGS) {
-        lines.extend(format_finding(finding));
+        print_finding(finding)?;
     }
 
     if let Some(first_omitted) = findings.get(MAX_LISTED_FINDINGS) {
         let more = findings.len() - MAX_LISTED_FINDINGS;
         let worst = first_omitted.severity.label();
-        lines.push(format!(
+        output::print_line(format_args!(
             "and {more} more (the worst is {worst}); add `--output json` for the full list"
-        ));
+        ))?;
     }
-    lines
+    Ok(())
 }
 
-fn format_finding(finding: &HealthFinding) -> Vec<String> {
+fn print_finding(finding: &HealthFinding) -> Result<(), Failure> {
     let style = if finding.severity.is_warning() {
         Style::Warning
     } else {
         Style::Bad
     };
-    let label = style.stdout(format_args!("{}:", finding.severity.label()));
+    let label = format!("{}:", finding.severity.label());
     let subject = sanitize_for_terminal(&finding.subject);
     let reason = sanitize_for_terminal(&finding.reason);
 
-    let mut lines = vec![format!("{label} {subject} {reason}")];
+    output::print_styled(style, label, format_args!(" {subject} {reason}"))?;
     for detail in &finding.details {
-        lines.push(format!("  {}", sanitize_for_terminal(detail)));
+        output::print_line(format_args!("  {}", sanitize_for_terminal(detail)))?;
     }
-    lines.push(format!("  fix: {}", sanitize_for_terminal(&finding.fix)));
-    lines
+    output::print_line(format_args!(
+        "  fix: {}",
+        sanitize_for_terminal(&finding.fix)
+    ))
 }
 
 /// Counts all problems, including those that the text output omits.

@@ -2,7 +2,7 @@
 
 use crate::cmd::produce::{is_hex_object, unescape};
 use crate::cmd::schema::records::{DecodedField, Field, RecordDecoder, SchemaId};
-use cli_common::output::{Failure, bytes_to_hex_json, bytes_to_json};
+use cli_common::output::{Failure, bytes_to_hex_json, bytes_to_json, escape_for_terminal};
 use record::RecordView;
 use record_filter::filter::{DecodedRecord, RecordFilter};
 use record_filter::json as json_text;
@@ -40,6 +40,8 @@ pub(super) struct RecordPrinter {
     /// Whether a failed schema lookup ends the command. A filter would skip the records that were not decoded, and a
     /// group would commit them.
     pub(super) requires_registry: bool,
+    /// Whether the output is a terminal, which must not act on the contents of records.
+    pub(super) is_terminal: bool,
 }
 
 impl Layout {
@@ -174,14 +176,31 @@ impl RecordPrinter {
         match &self.layout {
             Layout::Text(parts) => {
                 for part in parts {
+                    let start = out.len();
                     write_part(part, topic_partition, record, &fields, out);
+                    // The user's own format may contain escape sequences on purpose.
+                    if self.is_terminal && !matches!(part, FormatPart::Literal(_)) {
+                        escape_from(start, out);
+                    }
                 }
             }
             Layout::Json { nests_values } => {
-                write_json(topic_partition, record, &fields, *nests_values, out)
+                let start = out.len();
+                write_json(topic_partition, record, &fields, *nests_values, out);
+                if self.is_terminal {
+                    escape_from(start, out);
+                }
             }
         }
         true
+    }
+}
+
+/// Escapes the end of `out`, from the index `start`, for a terminal.
+fn escape_from(start: usize, out: &mut Vec<u8>) {
+    if let Cow::Owned(escaped) = escape_for_terminal(&out[start..]) {
+        out.truncate(start);
+        out.extend_from_slice(escaped.as_bytes());
     }
 }
 

@@ -5,6 +5,7 @@ use crate::invalid_value::InvalidValue;
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
+use cli_common::shell_command::shell_quote;
 use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, DescribeGroupOptions, GroupDescription, TopicPartition};
 use serde_json::{Value, json};
@@ -102,7 +103,8 @@ pub(super) async fn run(
         return Err(Failure::msg(format_args!(
             "the group coordinator (broker {}) keeps no lag history; Apache Kafka brokers do not have this feature. \
              Use `thalweg group describe {}` for the current lag",
-            group.coordinator, args.group
+            group.coordinator,
+            shell_quote(&args.group)
         )));
     };
     if let Some(topic) = &args.topic {

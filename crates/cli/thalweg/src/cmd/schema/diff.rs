@@ -2,7 +2,7 @@
 //! other.
 
 use crate::cmd::schema::backend::to_failure;
-use cli_common::output::{Failure, OutputFormat, print_line};
+use cli_common::output::{Failure, OutputFormat, print_line, print_styled};
 use cli_common::style::Style;
 use schema_formats::registry::{RegistryState, VersionDiff, VersionSelector};
 use serde_json::json;
@@ -42,11 +42,11 @@ pub(super) fn run(
     }
 
     for line in lines {
-        print_line(match line.chars().next() {
-            Some('+') => Style::Good.stdout(line),
-            Some('-') => Style::Bad.stdout(line),
-            _ => line,
-        })?;
+        match line.chars().next() {
+            Some('+') => print_styled(Style::Good, line, "")?,
+            Some('-') => print_styled(Style::Bad, line, "")?,
+            _ => print_line(line)?,
+        }
     }
 
     print_line("")?;

@@ -14,6 +14,7 @@ use cli_common::options::OutputFormat;
 use cli_common::options::parse_name_value;
 use cli_common::output::{Failure, print_result, print_warning};
 use cli_common::properties::parse_properties;
+use cli_common::shell_command::shell_quote;
 use config::NodeConfig;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -157,7 +158,7 @@ fn print_created(
     let start = if node.is_loopback() {
         format!(
             "Start it:\n  thalweg server --config {}",
-            config_path.display()
+            shell_quote(&config_path.to_string_lossy())
         )
     } else {
         format!(

@@ -19,6 +19,7 @@ use auth::ScramHash;
 use clap::{Args, ValueEnum};
 use cli_common::options::{OutputArgs, OutputFormat};
 use cli_common::output::{Failure, print_json_line, print_line, print_warning};
+use cli_common::shell_command::shell_quote;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use types::Uuid;
@@ -281,12 +282,12 @@ impl Plan<'_> {
             format!("\nConnect as {admin}, and create more users:"),
             format!(
                 "  export THALWEG_COMMAND_CONFIG={}",
-                admin_dir.join(JAVA_FILE).display()
+                shell_quote(&admin_dir.join(JAVA_FILE).to_string_lossy())
             ),
             "  thalweg cluster health --wait".to_owned(),
             format!(
                 "  thalweg user create alice --client-files {}",
-                admin_dir.with_file_name("alice").display()
+                shell_quote(&admin_dir.with_file_name("alice").to_string_lossy())
             ),
         ]);
         lines.extend(self.service_instructions());
@@ -315,7 +316,7 @@ impl Plan<'_> {
         let mut lines = vec![heading.to_owned()];
         for node in &self.nodes {
             let config = if is_local {
-                self.config_path(node).display().to_string()
+                shell_quote(&self.config_path(node).to_string_lossy())
             } else {
                 format!("{}/server.properties  # {}", node.name(), node.host)
             };

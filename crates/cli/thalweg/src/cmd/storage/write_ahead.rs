@@ -6,6 +6,7 @@
 use crate::cmd::storage::node_files::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
+use cli_common::shell_command::shell_quote;
 use partition_log::{LogDir, LogDirState, RealDisk, WRITE_AHEAD_FILE, WalReplayStats};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -91,7 +92,7 @@ pub(super) fn warn_if_not_replayed(paths: &[impl AsRef<Path>]) {
         eprintln!(
             "thalweg: the newest records may be only in {WRITE_AHEAD_FILE}; if the node is not running, first run \
              `thalweg storage replay-wal {}`",
-            dir.display()
+            shell_quote(&dir.to_string_lossy())
         );
     }
 }

@@ -8,7 +8,7 @@ use super::{Field, SchemaId, decode_to_json, encode_json, payload_to_json};
 use crate::cmd::schema::files;
 use clap::Args;
 use cli_common::options::ConnectionArgs;
-use cli_common::output::Failure;
+use cli_common::output::{Failure, print_notice};
 use client::Client;
 use record::RecordView;
 use schema_formats::{Schema, SchemaType, ValidationError};
@@ -224,9 +224,9 @@ impl RecordDecoder {
     pub(crate) fn warn_about_registry(&mut self, reason: &LookupError) {
         let is_first = self.warned.insert(Warning::RegistryFailed);
         if is_first {
-            eprintln!(
-                "thalweg: failed to look up schemas, so some records are printed as stored: {reason}"
-            );
+            print_notice(format_args!(
+                "failed to look up schemas, so some records are printed as stored: {reason}"
+            ));
         }
     }
 
@@ -305,10 +305,10 @@ impl RecordDecoder {
         if is_first {
             let name = field.name();
             let offset = record.offset;
-            eprintln!(
-                "thalweg: failed to decode the {name} at offset {offset} of {topic}-{partition}: {reason}. Such {name}s \
+            print_notice(format_args!(
+                "failed to decode the {name} at offset {offset} of {topic}-{partition}: {reason}. Such {name}s \
                  are printed as stored; pass --raw if they have no schema"
-            );
+            ));
         }
     }
 }
