@@ -166,10 +166,7 @@ impl Client {
     /// # Errors
     /// Fails if `bootstrap` is malformed or no address responds.
     pub async fn connect(bootstrap: &str, options: ClientOptions) -> Result<Client, Error> {
-        let addresses: Vec<String> = bootstrap
-            .split(',')
-            .map(str::trim)
-            .filter(|address| !address.is_empty())
+        let addresses: Vec<String> = crate::bootstrap_addresses(bootstrap)
             .map(str::to_owned)
             .collect();
 

@@ -35,6 +35,7 @@
 //! ```
 
 mod admin;
+mod bootstrap;
 mod client;
 mod consumer;
 mod coordinator;
@@ -62,6 +63,7 @@ pub use admin::{
     ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ShareOffset,
     SupportedApi, TopicPartition, TransactionDescription,
 };
+pub use bootstrap::bootstrap_addresses;
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{
     Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions,

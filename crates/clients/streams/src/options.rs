@@ -192,7 +192,8 @@ impl StreamsOptions {
     /// Fails if the file cannot be read. See also [`StreamsOptions::from_properties`].
     pub fn read(path: impl AsRef<Path>) -> Result<StreamsOptions, Error> {
         let path = path.as_ref();
-        let text = std::fs::read_to_string(path)
+        let text = std::fs::read(path)
+            .and_then(|bytes| Ok(config::decode_properties(&bytes)?))
             .map_err(|error| Error::Invalid(format!("cannot read {}: {error}", path.display())))?;
         let properties =
             config::resolve_placeholders(&Properties::parse(&text), &SystemEnvAndFiles)
@@ -215,7 +216,7 @@ impl StreamsOptions {
         for (name, value) in properties.iter() {
             config::check_resolved(name, value)
                 .map_err(|error| Error::Invalid(error.to_string()))?;
-            options.set_config(name, value)?;
+            options.set_config(name, value.trim())?;
         }
         let security = ClientSecurity::read(&|name| properties.get(name).map(str::to_owned));
         options.client.channel.security = security.map_err(|error| Error::Invalid(error.into()))?;
@@ -395,8 +396,8 @@ impl config::EnvAndFileAccess for SystemEnvAndFiles {
         std::env::var(name).ok()
     }
 
-    fn read_file(&self, path: &Path) -> std::io::Result<String> {
-        std::fs::read_to_string(path)
+    fn read_file(&self, path: &Path) -> std::io::Result<Vec<u8>> {
+        std::fs::read(path)
     }
 }
 

@@ -107,6 +107,7 @@ impl ClientSecurity {
         role: Role,
         login: &dyn Fn() -> Result<SaslLogin, ConfigError>,
     ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        let get_config = &trimmed(get_config);
         let protocol = get_config("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
             "PLAINTEXT" => return Ok(None),
@@ -273,10 +274,11 @@ impl UserLoginConfig {
 impl SaslLogin {
     /// Reads the SASL mechanism, and the source of the credentials that it needs.
     fn from_configs(get_config: &dyn Fn(&str) -> Option<String>) -> Result<SaslLogin, ConfigError> {
+        let get_config = &trimmed(get_config);
         let mechanism = get_config("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
-        let mechanism = Mechanism::parse(mechanism.trim())
-            .map_err(|reason| format!("sasl.mechanism: {reason}"))?;
-        let jaas = get_config("sasl.jaas.config").filter(|text| !text.trim().is_empty());
+        let mechanism =
+            Mechanism::parse(&mechanism).map_err(|reason| format!("sasl.mechanism: {reason}"))?;
+        let jaas = get_config("sasl.jaas.config").filter(|text| !text.is_empty());
 
         let credentials = match mechanism {
             Mechanism::OauthBearer => token_source(get_config, jaas.as_deref())?,
@@ -305,10 +307,12 @@ impl SaslLogin {
         match &self.credentials {
             CredentialSource::Static(credentials) => Ok(Some(credentials.clone())),
             CredentialSource::TokenFile(path) => {
-                let token = std::fs::read_to_string(path).map_err(|error| TokenError::File {
-                    path: path.clone(),
-                    error,
-                })?;
+                let token = std::fs::File::open(path)
+                    .and_then(text_file::read_to_string)
+                    .map_err(|error| TokenError::File {
+                        path: path.clone(),
+                        error,
+                    })?;
                 Ok(Some(Credentials::Bearer(Secret::new(token.trim()))))
             }
             #[cfg(feature = "tls")]
@@ -319,6 +323,11 @@ impl SaslLogin {
             CredentialSource::Kerberos(_) => Ok(None),
         }
     }
+}
+
+/// Removes the spaces around each value, as Kafka's `ConfigDef` does. Those inside a JAAS option's quotes remain.
+fn trimmed(get_config: &dyn Fn(&str) -> Option<String>) -> impl Fn(&str) -> Option<String> {
+    move |name| get_config(name).map(|value| value.trim().to_owned())
 }
 
 /// Reads the user name and password from `sasl.jaas.config`.
@@ -501,5 +510,19 @@ mod tests {
                 is_security_configured(&configs).expect_err("the config should be rejected");
             assert!(message.contains(reason), "{message}");
         }
+    }
+
+    #[test]
+    fn spaces_after_a_value_are_ignored_but_not_those_in_a_quoted_password() {
+        let config = |name: &str| match name {
+            "security.protocol" => Some("SASL_PLAINTEXT ".to_owned()),
+            "sasl.mechanism" => Some("PLAIN\t".to_owned()),
+            "sasl.jaas.config" => Some("C required username=a password=\" b \"; ".to_owned()),
+            _ => None,
+        };
+
+        let security = super::ClientSecurity::read(&config).unwrap().unwrap();
+        let (_, password) = security.user_and_password().unwrap();
+        assert_eq!(password.expose_secret(), " b ");
     }
 }

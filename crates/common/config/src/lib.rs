@@ -68,7 +68,7 @@ pub use mirror::{
     sets_records_aside,
 };
 pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
-pub use properties::Properties;
+pub use properties::{InvalidProperties, Properties, decode_properties};
 pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
 pub use repartition_topics::is_repartition_topic;
 pub use resource_key::{

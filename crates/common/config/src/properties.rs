@@ -1,7 +1,7 @@
 //! Java's .properties format.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::{fmt, io};
 
 /// Keys and values of a properties file. `Debug` shows only the keys, because any value can be a secret.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -9,6 +9,43 @@ pub struct Properties {
     values: BTreeMap<String, PropertyValue>,
     /// Keys that appear more than once. The last value wins.
     pub duplicate_keys: Vec<String>,
+}
+
+/// The reason why a properties file cannot mean what its author intended.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidProperties {
+    /// A key or a value is not text.
+    #[error(transparent)]
+    Undecodable(#[from] text_file::Undecodable),
+    /// This line looks continued, but Java would read the next line as another key.
+    #[error("line {0} has a space after the backslash that should continue it: remove the space")]
+    SpaceAfterBackslash(usize),
+}
+
+impl From<InvalidProperties> for io::Error {
+    fn from(error: InvalidProperties) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, error)
+    }
+}
+
+/// Returns the text of a properties file, for [`Properties::parse`]. Comments can be in any encoding.
+///
+/// # Errors
+/// Fails if the text would be misread, and names the line.
+pub fn decode_properties(bytes: &[u8]) -> Result<String, InvalidProperties> {
+    let without_comments = |text: &str| entries(text).map(|entry| entry.text).collect();
+    let text = text_file::decode_commented(bytes, without_comments)?;
+
+    // `\ ` also ends a value with a space on purpose, but then the next entry is not indented under it.
+    let entries: Vec<Entry> = entries(&text).collect();
+    for [entry, next] in entries.array_windows() {
+        let follows_directly = next.first_line == entry.last_line + 1;
+        if is_continued(entry.text.trim_end()) && follows_directly && next.indent > entry.indent {
+            return Err(InvalidProperties::SpaceAfterBackslash(entry.last_line));
+        }
+    }
+
+    Ok(text)
 }
 
 /// The value of a property. It implements neither `Debug` nor `Display`, so that it cannot be printed by accident.
@@ -41,23 +78,9 @@ impl Properties {
     #[must_use]
     pub fn parse(text: &str) -> Properties {
         let mut properties = Properties::default();
-        let mut lines = text
-            .split('\n')
-            .map(|line| line.strip_suffix('\r').unwrap_or(line));
 
-        while let Some(line) = lines.next() {
-            let mut logical = line.trim_start().to_owned();
-            if logical.is_empty() || logical.starts_with(['#', '!']) {
-                continue;
-            }
-
-            while is_continued(&logical) {
-                logical.pop();
-                let Some(next) = lines.next() else { break };
-                logical.push_str(next.trim_start());
-            }
-
-            let (key, value) = split_key_value(&logical);
+        for entry in entries(text) {
+            let (key, value) = split_key_value(&entry.text);
             let previous = properties
                 .values
                 .insert(key.clone(), PropertyValue::Literal(value));
@@ -116,6 +139,46 @@ impl Properties {
             .iter()
             .map(|(key, value)| (key.as_str(), value.expose()))
     }
+}
+
+/// A key and its value, with continued lines joined and escapes unresolved.
+struct Entry {
+    text: String,
+    /// The number of white space characters before the key.
+    indent: usize,
+    first_line: usize,
+    last_line: usize,
+}
+
+/// Iterates over the entries of a file, without its comments and blank lines.
+fn entries(text: &str) -> impl Iterator<Item = Entry> {
+    // As in Java, a lone carriage return also ends a line.
+    let mut lines = (1..).zip(text.lines().flat_map(|line| line.split('\r')));
+    // Files that were concatenated have byte order marks in the middle.
+    let is_space = |c: char| c.is_whitespace() || c == '\u{feff}';
+
+    std::iter::from_fn(move || {
+        let (number, line) = lines.find(|(_, line)| {
+            let content = line.trim_start_matches(is_space);
+            !content.is_empty() && !content.starts_with(['#', '!'])
+        })?;
+        let mut entry = Entry {
+            text: line.trim_start_matches(is_space).to_owned(),
+            indent: line.chars().take_while(|c| c.is_whitespace()).count(),
+            first_line: number,
+            last_line: number,
+        };
+
+        while is_continued(&entry.text) {
+            entry.text.pop();
+            let Some((number, next)) = lines.next() else {
+                break;
+            };
+            entry.text.push_str(next.trim_start());
+            entry.last_line = number;
+        }
+        Some(entry)
+    })
 }
 
 /// Hides `secret` wherever it is not part of a longer word, so that a value such as `1` leaves `9091` readable.
@@ -217,7 +280,42 @@ fn parse_code_unit(text: &str) -> Option<(u16, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::Properties;
+    use super::{InvalidProperties, Properties, decode_properties};
+    use text_file::Undecodable;
+
+    fn read(bytes: &[u8]) -> Result<Properties, InvalidProperties> {
+        decode_properties(bytes).map(|text| Properties::parse(&text))
+    }
+
+    #[test]
+    fn file_means_the_same_however_it_was_saved() {
+        let clean = "a=1\nb=x,\\\n  ü\n";
+        let marked = format!("\u{feff}{clean}");
+
+        for bytes in [
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.into_bytes(),
+            clean.replace('\n', "\r\n").into_bytes(),
+            clean.replace('\n', "\r").into_bytes(),
+            clean.replace("b=", "\n\u{feff}b=").into_bytes(),
+            [b"# f\xfcr\n", clean.as_bytes()].concat(),
+        ] {
+            assert_eq!(read(&bytes), Ok(Properties::parse(clean)), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn file_that_would_be_misread_is_rejected_with_the_line() {
+        assert_eq!(
+            read(b"# \xfc\na=\\\n  #\xfc\n"),
+            Err(Undecodable { line: 3 }.into())
+        );
+        assert_eq!(
+            read(b"a=x,\\\n  y,\\ \n  z\n"),
+            Err(InvalidProperties::SpaceAfterBackslash(2))
+        );
+        assert_eq!(read(b"a=x\\ \nb=y").unwrap().get("a"), Some("x "));
+    }
 
     #[test]
     fn parses_java_properties_format() {

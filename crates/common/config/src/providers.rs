@@ -5,7 +5,7 @@
 //! literal text, so the placeholder itself can end up being used as a password. Thalweg reports an error instead.
 
 use crate::listener_configs::prefixed_config_def;
-use crate::{ConfigType, Properties, list_items, node_row};
+use crate::{ConfigType, Properties, decode_properties, list_items, node_row};
 use regex::Regex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,11 +20,11 @@ pub trait EnvAndFileAccess {
     /// Returns the value of an environment variable, or `None` if it is not set.
     fn env_var(&self, name: &str) -> Option<String>;
 
-    /// Returns the content of a text file.
+    /// Returns the content of a file.
     ///
     /// # Errors
     /// Returns the I/O error if the file cannot be read.
-    fn read_file(&self, path: &Path) -> io::Result<String>;
+    fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
 }
 
 /// The error for a misconfigured provider or an unresolvable placeholder. The message never contains a resolved value.
@@ -292,14 +292,17 @@ impl ConfigProvider {
                 Err(LookupError::MissingPath)
             }
             ConfigProvider::File(allowed) => {
-                let file = Properties::parse(&allowed.read(Path::new(path), sources)?);
-                file.get(key)
+                let text = allowed.read(Path::new(path), sources, decode_properties)?;
+                Properties::parse(&text)
+                    .get(key)
                     .map(str::to_owned)
                     .ok_or(LookupError::MissingKey)
             }
             // A key with a slash could name a file outside the directory.
             ConfigProvider::Directory(_) if key.contains('/') => Err(LookupError::KeyIsPath),
-            ConfigProvider::Directory(allowed) => allowed.read(&Path::new(path).join(key), sources),
+            ConfigProvider::Directory(allowed) => {
+                allowed.read(&Path::new(path).join(key), sources, text_file::decode)
+            }
         }
     }
 }
@@ -318,7 +321,12 @@ impl AllowedPaths {
         Ok(AllowedPaths(paths))
     }
 
-    fn read(&self, path: &Path, sources: &dyn EnvAndFileAccess) -> Result<String, LookupError> {
+    fn read<E: Into<io::Error>>(
+        &self,
+        path: &Path,
+        sources: &dyn EnvAndFileAccess,
+        decode: fn(&[u8]) -> Result<String, E>,
+    ) -> Result<String, LookupError> {
         let has_parent_dir = path
             .components()
             .any(|component| component == std::path::Component::ParentDir);
@@ -330,6 +338,7 @@ impl AllowedPaths {
 
         sources
             .read_file(path)
+            .and_then(|bytes| decode(&bytes).map_err(E::into))
             .map_err(|error| LookupError::Unreadable {
                 path: path.to_owned(),
                 error,
@@ -354,10 +363,10 @@ mod tests {
             (name == "PASSWORD").then(|| "from-env".to_owned())
         }
 
-        fn read_file(&self, path: &Path) -> io::Result<String> {
+        fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
             match path.to_str() {
-                Some("/secrets/all.properties") => Ok("password=from-file\n".to_owned()),
-                Some("/secrets/password") => Ok("from-directory".to_owned()),
+                Some("/secrets/all.properties") => Ok("\u{feff}password=from-file\r\n".into()),
+                Some("/secrets/password") => Ok("\u{feff}from-directory".into()),
                 _ => Err(io::ErrorKind::NotFound.into()),
             }
         }

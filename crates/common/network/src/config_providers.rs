@@ -11,8 +11,8 @@ impl EnvAndFileAccess for SystemEnvAndFiles {
         std::env::var(name).ok()
     }
 
-    fn read_file(&self, path: &Path) -> io::Result<String> {
-        std::fs::read_to_string(path)
+    fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        std::fs::read(path)
     }
 }
 

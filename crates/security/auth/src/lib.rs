@@ -34,7 +34,7 @@ pub use gssapi::{
     AcceptedTicket, KerberosLogin, KerberosNameRules, SecurityContext, TicketCache,
     select_security_layer,
 };
-pub use jaas::{LoginModule, parse_login_module};
+pub use jaas::{JaasSections, LoginModule, parse_jaas_file, parse_login_module};
 #[cfg(feature = "certificates")]
 pub use key_store::{KeyEntry, KeyStore, StoreKind};
 pub use mapping_rules::MappingRules;

@@ -216,7 +216,9 @@ impl KeySet {
     /// # Errors
     /// Returns an error if the text is not a key set, or has no usable key or too many.
     pub fn parse(text: &[u8]) -> Result<KeySet, AuthError> {
-        let set: Value = serde_json::from_slice(text)
+        let text = text_file::decode(text)
+            .map_err(|error| format!("the key set is not valid JSON: {error}"))?;
+        let set: Value = serde_json::from_str(&text)
             .map_err(|error| format!("the key set is not valid JSON: {error}"))?;
         let keys = set
             .get("keys")

@@ -173,11 +173,13 @@ fn open_export_store(file: &Path) -> Result<ExportStore, Error> {
         ))
     };
 
-    let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
+    let text = std::fs::read(file)
+        .and_then(|bytes| Ok(config::decode_properties(&bytes)?))
+        .map_err(|error| failed(error.to_string()))?;
     let properties = config::Properties::parse(&text);
     let configs = properties
         .iter()
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
         .collect();
     ExportStore::open(&configs).map_err(|error| failed(error.to_string()))
 }

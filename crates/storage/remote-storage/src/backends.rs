@@ -238,7 +238,8 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
         GoogleCredentials::ApplicationDefault => GoogleCloudStorageBuilder::from_env(),
         GoogleCredentials::Json(text) => gcs_builder_from_json(&text.0)?,
         GoogleCredentials::File(path) => {
-            let text = std::fs::read_to_string(path)
+            let text = std::fs::File::open(path)
+                .and_then(text_file::read_to_string)
                 .map_err(|error| format!("{}: {error}", path.display()))?;
             gcs_builder_from_json(&text)?
         }

@@ -73,7 +73,9 @@ impl RsaKeyPair {
 }
 
 fn read_key_file(path: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()).into())
+    std::fs::File::open(path)
+        .and_then(text_file::read_to_string)
+        .map_err(|error| format!("{}: {error}", path.display()).into())
 }
 
 impl std::fmt::Debug for RsaKeyPair {

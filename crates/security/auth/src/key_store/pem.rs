@@ -9,11 +9,13 @@ use types::ConfigError;
 
 /// Reads PEM text that holds either one private key with its certificate chain, or only trusted certificates.
 pub(super) fn read_store(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "the file is not PEM text")?;
+    // Text between sections is a comment, and `decode_section` rejects anything but base64 inside them.
+    let text = text_file::decode_commented(bytes, |_| String::new())
+        .map_err(|error| format!("the file is not PEM text: {error}"))?;
 
     let mut keys = Vec::new();
     let mut certificates = Vec::new();
-    for section in PemSections(text) {
+    for section in PemSections(&text) {
         let (label, content) = section?;
         match label {
             "CERTIFICATE" | "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => {

@@ -172,3 +172,19 @@ fn elliptic_curve_keys_from_keytool_can_sign() {
         assert!(pair.is_ok(), "{name}: {pair:?}");
     }
 }
+
+#[test]
+fn pem_file_can_be_saved_on_windows() {
+    let clean = include_str!("../../testdata/stores/node.pem");
+    let marked = format!("\u{feff}{}", clean.replace('\n', " \r\n"));
+    let expected = load_test_store("node.pem", "secret").unwrap();
+
+    for bytes in [
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        [b"subject=M\xfcller\n", clean.as_bytes()].concat(),
+    ] {
+        let password = Secret::new("secret");
+        let store = KeyStore::read(&bytes, StoreKind::Pem, Some(&password), None).unwrap();
+        assert_eq!(store.keys[0].chain, expected.keys[0].chain);
+    }
+}
