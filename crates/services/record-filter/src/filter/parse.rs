@@ -4,6 +4,8 @@ use super::{CompareOp, Expression, Literal, Operand, Predicate, RecordField};
 use crate::json::PathStep;
 use regex::bytes::{Regex, RegexBuilder};
 use std::fmt;
+use user_input::time::parse_time;
+use user_input::units::parse_size;
 
 /// Maximum nesting depth of parentheses and `not`.
 const MAX_DEPTH: usize = 64;
@@ -283,6 +285,7 @@ impl Parser {
 
         let op = self.parse_compare_op()?;
         if let Some(text) = self.parse_literal()? {
+            let text = self.convert_for(&operand, text)?;
             let predicate = Predicate::Compare(op, Literal::new(&text));
             return Ok(Expression::Test(operand, predicate));
         }
@@ -294,6 +297,33 @@ impl Parser {
             CompareOp::NotEqual => Ok(Expression::Not(Box::new(is_null))),
             _ => Err(self.syntax_error("null can only be compared with = or !=")),
         }
+    }
+
+    /// Converts the literal that was just parsed to a number if `operand` is one. A comparison as text would give a
+    /// wrong result without an error.
+    fn convert_for(&mut self, operand: &Operand, text: String) -> Result<String, SyntaxError> {
+        if decimal::DecimalLiteral::parse_json_like(&text).is_some() {
+            return Ok(text);
+        }
+
+        let number = match operand {
+            Operand::Key(_)
+            | Operand::Value(_)
+            | Operand::Header(_)
+            | Operand::KeyValueOrHeaders => return Ok(text),
+            Operand::Timestamp => parse_time(&text).map_err(|error| error.to_string()),
+            Operand::Size => parse_size::<i64>(&text).map_err(|error| error.to_string()),
+            Operand::Partition | Operand::Offset => text
+                .trim()
+                .parse()
+                .map_err(|_| "expected a number".to_owned()),
+        };
+
+        number.map(|number| number.to_string()).map_err(|reason| {
+            // Step back, so that the error points at the literal.
+            self.position -= 1;
+            self.syntax_error(reason)
+        })
     }
 
     fn parse_pattern(&mut self) -> Result<Regex, SyntaxError> {

@@ -182,3 +182,22 @@ fn field_is_a_path_in_the_key_or_the_value() {
         assert!(RecordField::parse(invalid).is_err(), "{invalid}");
     }
 }
+
+/// Regression test: `timestamp < '2020-01-01'` compared digits as text, and matched every record.
+#[test]
+fn numeric_attributes_are_never_compared_as_text() {
+    assert!(!filter_matches("timestamp < '2020-01-01'"));
+    assert!(filter_matches("timestamp = '2026-11-24 11:00 +0100'"));
+    assert!(filter_matches("size < '1KiB' and offset = '42'"));
+
+    for expression in [
+        "timestamp > 'yesterday'",
+        "timestamp > '10:00'",
+        "size > '1,000'",
+        "offset < 'end'",
+        "partition = true",
+    ] {
+        let error = RecordFilter::parse(expression).unwrap_err();
+        assert_eq!(Some(error.position - 1), expression.rfind(' '), "{error}");
+    }
+}
