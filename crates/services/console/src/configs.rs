@@ -12,8 +12,12 @@ use config::{ConfigDef, DynamicUpdateMode};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use user_input::config_value::convert_config_value;
 
 const DEFAULT_SOURCE: ConfigSource = ConfigSource(5);
+const MIN_ISR_CONFIG: &str = config::topic_keys::MIN_INSYNC_REPLICAS.name();
+/// The feature with which [`MIN_ISR_CONFIG`] can be neither set for one broker nor removed from the cluster (KIP-966).
+const ELIGIBLE_REPLICAS_FEATURE: &str = "eligible.leader.replicas.version";
 
 #[derive(Serialize)]
 struct ConfigList {
@@ -37,6 +41,9 @@ pub(crate) struct ConfigView {
     /// Whether a mirror manages the config.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_mirrored: bool,
+    /// Whether the cluster-wide value must stay set, and no broker can have its own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    must_be_cluster_wide: bool,
 }
 
 pub(crate) async fn get_topic_configs(
@@ -118,11 +125,22 @@ pub(crate) async fn get_broker_configs(
         entries = cluster_wide_entries(entries, any_broker_configs(&ctx).await?);
     }
 
+    let has_eligible_replicas = ctx.admin.features().await?.iter().any(|feature| {
+        feature.name == ELIGIBLE_REPLICAS_FEATURE
+            && feature.finalized.is_some_and(|level| level > 0)
+    });
+
     let mut configs = Vec::new();
     for entry in &entries {
         let definition = config::broker_config_def(&entry.name);
         let default = inherited_value(entry, &resource);
-        configs.push(config_view(entry, &resource, definition, default));
+        let mut view = config_view(entry, &resource, definition, default);
+
+        if has_eligible_replicas && entry.name == MIN_ISR_CONFIG {
+            view.must_be_cluster_wide = true;
+            view.is_read_only |= resource != ConfigResource::Broker(None);
+        }
+        configs.push(view);
     }
 
     Ok(ok_json_response(&ConfigList { configs }))
@@ -150,6 +168,27 @@ pub(crate) async fn set_broker_configs(
         .alter_configs(&broker_resource(&broker)?, &parse_changes(&body)?)
         .await?;
     Ok(ok_empty_response())
+}
+
+/// Returns the values that saving these topic or broker configs would set, so that a review can show them and their
+/// effect. Fails for a value that its definition does not allow.
+pub(crate) async fn check_configs(JsonBody(body): JsonBody) -> HandlerResult {
+    Ok(ok_json_response(&checked_changes(&body)?))
+}
+
+fn checked_changes(body: &Value) -> Result<BTreeMap<String, Option<String>>, HttpError> {
+    let changes = parse_changes(body)?;
+
+    for (name, value) in &changes {
+        // The cluster decides about a config that this release does not know.
+        let definition = config::topic_row(name).or_else(|| config::broker_config_def(name));
+        if let (Some(definition), Some(value)) = (definition, value) {
+            definition
+                .validate_value(value)
+                .map_err(|error| HttpError::bad_request(error.to_string()))?;
+        }
+    }
+    Ok(changes)
 }
 
 /// Returns the configs of the online broker with the lowest ID.
@@ -189,14 +228,17 @@ fn broker_resource(broker: &str) -> Result<ConfigResource, HttpError> {
     Ok(ConfigResource::Broker(Some(id)))
 }
 
-/// Parses config values by name. A null value resets a config to its default.
+/// Parses config values by name, and converts units such as `3d`. A null value resets a config to its default.
 fn parse_changes(body: &Value) -> Result<BTreeMap<String, Option<String>>, HttpError> {
     let changes = body.as_object().ok_or_else(|| {
         HttpError::bad_request("configs must be a JSON object of names and values")
     })?;
     let change = |(name, value): (&String, &Value)| match value {
         Value::Null => Ok((name.clone(), None)),
-        Value::String(text) => Ok((name.clone(), Some(text.clone()))),
+        Value::String(text) => match convert_config_value(name, text) {
+            Ok(value) => Ok((name.clone(), Some(value))),
+            Err(error) => Err(HttpError::bad_request(format!("{name}: {error}"))),
+        },
         _ => Err(HttpError::bad_request(format!(
             "the value of {name} must be a string or null"
         ))),
@@ -317,6 +359,7 @@ fn config_view(
         valid_values: definition.map(|row| row.valid_values_rule),
         description: config::documentation(&entry.name),
         is_mirrored: false,
+        must_be_cluster_wide: false,
     }
 }
 
@@ -333,7 +376,24 @@ fn source_label(source: ConfigSource) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::convert;
+    use super::{checked_changes, convert};
+    use serde_json::json;
+
+    #[test]
+    fn review_converts_units_and_rejects_invalid_values() {
+        let changes = checked_changes(&json!({ "retention.ms": "3d", "segment.ms": null }));
+        assert_eq!(
+            json!(changes.ok()),
+            json!({ "retention.ms": "259200000", "segment.ms": null })
+        );
+
+        for value in ["three days", "604,800s", "-7", "1GiB"] {
+            assert!(
+                checked_changes(&json!({ "retention.ms": value })).is_err(),
+                "{value}"
+            );
+        }
+    }
 
     #[test]
     fn synonyms_are_converted_to_the_unit_of_the_config() {

@@ -12,6 +12,10 @@ use types::ConfigError;
 /// The placeholder for masked data, which is also valid JSON.
 const MASK_PLACEHOLDER: &[u8] = b"\"(hidden)\"";
 
+/// The characters with which people write quotations, array indexes and wildcards. A rule has no such syntax, so
+/// it would look for a field with these characters in its name, and hide nothing.
+const UNSUPPORTED_SYNTAX: [char; 6] = ['"', '\'', '`', '[', ']', '*'];
+
 /// The part of a record that a rule masks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum MaskedRecordPart {
@@ -36,7 +40,7 @@ impl MaskingRules {
     /// Adds a rule, such as `customers:value.email`, `orders-*:key` or `orders:header.user`.
     ///
     /// # Errors
-    /// Returns an error with the expected syntax if the rule is malformed.
+    /// Returns an error with the expected syntax if the rule is malformed, or could never match.
     pub fn add(&mut self, rule: &str) -> Result<(), ConfigError> {
         let invalid = || {
             format!(
@@ -44,10 +48,14 @@ impl MaskingRules {
             )
         };
 
-        let (topic, target) = rule.rsplit_once(':').ok_or_else(invalid)?;
+        let (topic, target) = rule.split_once(':').ok_or_else(invalid)?;
         let has_empty_step = target.split('.').any(str::is_empty);
         if topic.is_empty() || has_empty_step {
             return Err(invalid().into());
+        }
+
+        if let Some(reason) = reason_to_never_match(topic, target) {
+            return Err(format!("invalid rule `{rule}`: {reason}").into());
         }
 
         let (part, path) = target.split_once('.').unwrap_or((target, ""));
@@ -101,6 +109,34 @@ impl MaskingRules {
 
         topic_masks
     }
+}
+
+/// Returns why a rule with this topic pattern and target would hide nothing, and how to correct it.
+fn reason_to_never_match(topic: &str, target: &str) -> Option<String> {
+    let is_topic_character = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    let prefix = topic.strip_suffix('*').unwrap_or(topic);
+    if let Some(character) = prefix.chars().find(|c| !is_topic_character(*c)) {
+        return Some(format!(
+            "a topic name cannot contain {character:?}; write one name or PREFIX* without quotes"
+        ));
+    }
+
+    // A field's name can contain a colon or a space, but not the start of another rule or a comment.
+    let has_more = [":key", ":value", ":header", " #"]
+        .iter()
+        .any(|start| target.contains(start));
+    if has_more || target.contains(';') {
+        return Some("separate rules with commas, and put nothing else on their line".to_owned());
+    }
+    if target.split('.').any(|name| name.trim() != name) {
+        return Some("remove the spaces around the field names".to_owned());
+    }
+
+    let character = target.chars().find(|c| UNSUPPORTED_SYNTAX.contains(c))?;
+    Some(format!(
+        "{character:?} has no meaning here; write plain names, such as value.items.card, which covers every element \
+         of an array"
+    ))
 }
 
 /// Parses field names that are separated by dots. An empty path selects the whole key or value.
@@ -366,5 +402,29 @@ mod tests {
         ] {
             assert!(MaskingRules::default().add(rule).is_err(), "{rule}");
         }
+    }
+
+    #[test]
+    fn rule_that_would_hide_nothing_is_rejected() {
+        for rule in [
+            "a:value.x;b:value.y",
+            "a:value.x;value.y",
+            "a:value.x b:value.y",
+            "a:value.x # personal",
+            "\"a:value.x\"",
+            "'a':value.x",
+            "a:value.\"x\"",
+            "a:value.items[0].card",
+            "a:value.items.*.card",
+            "a:value. x",
+            "*-eu:value.x",
+            "a :value.x",
+        ] {
+            assert!(MaskingRules::default().add(rule).is_err(), "{rule}");
+        }
+
+        assert!(
+            masks(&["*:value.first name", "t:header.trace:id", "t:value.größe"]).applies_to("t")
+        );
     }
 }

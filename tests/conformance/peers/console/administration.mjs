@@ -83,6 +83,12 @@ async function topicSettings() {
   await page.getByRole("button", { name: "Reset retention.ms" }).waitFor();
   await check("topic-settings");
 
+  await open("Edit retention.ms");
+  await fill("Value", "3d");
+  await click("Review");
+  await inDialog("259200000");
+  await click("Cancel");
+
   await open("Reset retention.ms");
   await inDialog("(7 d)");
   await confirm("Reset");
@@ -103,6 +109,10 @@ async function brokerConfigs() {
     await click("Review");
     await inDialog("Old value");
   };
+  await page.goto(`${base}/cluster/configs?filter=min.insync.replicas`);
+  await page.getByRole("button", { name: "Edit min.insync.replicas" }).waitFor();
+  const resets = await page.getByRole("button", { name: "Reset min.insync.replicas" }).count();
+  ensure(resets === 0, "a reset that brokers refuse is offered");
   await page.goto(`${base}/cluster/configs?filter=max.bytes`);
   await edit("2000000");
   await inDialog("1048588");

@@ -91,7 +91,7 @@ async function acls() {
   await page.goto(`${base}/access/acls`);
   await waitForText("No ACLs");
   await click("Create ACL");
-  await fill({ Principal: "billing", Topic: "orders.", "Topic match": "PREFIXED", Group: "billing" });
+  await fill({ Principal: "billing", Topic: "orders.*", Group: "billing" });
   await check("the ACL form");
   await click("Review");
   await waitForText('This adds the first ACL for topics that start with "orders.", group "billing"');
@@ -102,10 +102,15 @@ async function acls() {
   for (const name of ["Read", "Write"]) await dialog.getByLabel(name, { exact: true }).check();
   allowFailedRequests();
   await click("Review");
-  await click("Create");
   await waitForText("brokers do not resolve the host name gateway");
+  await fill({ Principal: "user:analytics", Host: "*" });
+  await click("Review");
+  await waitForText("write `User:analytics`");
+  await fill({ Principal: "analytcs" });
+  await click("Review");
+  await waitForText("User:analytcs has no SCRAM password");
   await click("Back");
-  await fill({ Host: "*" });
+  await fill({ Principal: "analytics" });
   await click("Review");
   await dialog.getByRole("button", { name: "Create", exact: true }).click();
   await clickInRow("Edit ACL", "analytics", "Write");
@@ -142,9 +147,17 @@ async function acls() {
 async function quotas() {
   await page.goto(`${base}/access/quotas`);
   await waitForText("No quotas");
+  await click("Create quota");
+  allowFailedRequests();
+  for (const [name, reason] of [["*", "is not a wildcard"], ["User:billing", "write `billing`"]]) {
+    await fill({ User: name, "Produce rate": "1" });
+    await click("Review");
+    await waitForText(reason);
+  }
+  await click("Cancel");
   for (const fields of [
     { User: "billing", "Produce rate": "1.5", "Request time": "50" },
-    { "Applies to": "user,client-id", "Client ID": "backfill", "Consume rate": "20", "Consume rate unit": "MiB/s" },
+    { "Applies to": "user,client-id", User: "default", "Client ID": "backfill", "Consume rate": "20", "Consume rate unit": "MiB/s" },
     { "Applies to": "ip", "IP address": "10.0.0.7", Connections: "5" },
   ]) {
     await click("Create quota");
@@ -154,6 +167,7 @@ async function quotas() {
   }
   await awaitOutput("quota list", /producer_byte_rate +1500000/);
   await row("default", "backfill", "20 MiB/s").waitFor();
+  await awaitOutput("quota list", /user default\b/);
   await row("10.0.0.7").waitFor();
   await check("security-quotas");
   await clickInRow("Edit quota", "billing");

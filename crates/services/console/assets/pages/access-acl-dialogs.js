@@ -27,7 +27,12 @@ export function editAcls(page, data, { original }) {
     action: original ? "Save" : "Create",
     wide: true,
     fields: (values) => formFields(data, initial, { ...initial, ...values }, original),
-    review: (values) => effect(page, data, changes(values)),
+    review: async (values) => {
+      const planned = changes(values);
+      const { warnings = [] } = await post("/api/access/acls", { ...planned, validate_only: true });
+      const doubts = [...warnings.map((text) => `${text}.`), unknownUserWarning(data, planned.add)];
+      return [doubts.map((text) => text && callout("warn", text)), effect(page, data, planned)];
+    },
     submit: async (values) => {
       const { added } = await post("/api/access/acls", changes(values));
       return original ? "Saved the ACL." : `Created ${plural(added, "ACL")}.`;
@@ -51,6 +56,14 @@ export function deleteAcl(page, data, acl) {
       return removed ? "Deleted the ACL." : "The ACL had already been deleted.";
     },
   });
+}
+
+/** Warns if the user of new ACLs is neither a SCRAM user nor in another ACL, although the cluster has SCRAM users. */
+function unknownUserWarning(data, [acl]) {
+  const users = itemsOf(data.users).map(({ name }) => `User:${name}`);
+  const known = ["User:*", "User:ANONYMOUS", ...users, ...data.acls.map(({ principal }) => principal)];
+  if (!acl || !users.length || known.includes(acl.principal)) return null;
+  return `${acl.principal} has no SCRAM password and no other ACL. Check the spelling.`;
 }
 
 function effect(page, data, { add, remove }) {
@@ -82,7 +95,7 @@ function formFields(data, initial, current, original) {
 /** Renders the name and pattern of a resource. The names of the controls end with `suffix`. */
 function resourceFields(label, suffix, initial, hint) {
   return [
-    field(label, h("input", { name: `name${suffix}`, value: initial.name, autocomplete: "off", placeholder: "Name, prefix, or * for all" }), hint),
+    field(label, h("input", { name: `name${suffix}`, value: initial.name, autocomplete: "off", placeholder: "Name, prefix*, or * for all" }), hint),
     field(`${label} match`, select([["LITERAL", "Exact name"], ["PREFIXED", "Prefix"]], { name: `pattern${suffix}`, value: initial.pattern })),
   ];
 }
@@ -109,14 +122,23 @@ function customFields(data, initial, type) {
   ];
 }
 
+/** Reads a name that ends in * as a prefix, as the CLI does, and * alone as all resources. */
+function withoutStar(resource) {
+  if (resource.name === "*") return { ...resource, pattern: "LITERAL" };
+  if (!resource.name.endsWith("*")) return resource;
+  return { ...resource, name: resource.name.slice(0, -1), pattern: "PREFIXED" };
+}
+
 /** Returns the ACLs that the form describes. Throws if there are none. */
 function aclsFromForm(data, values) {
-  const common = { principal: toPrincipal(values.principal.trim()), host: values.host.trim(), permission: values.permission };
+  const user = values.principal.trim();
+  // A user's name can contain a colon, and then looks like a principal.
+  const principal = itemsOf(data.users).some(({ name }) => name === user) ? `User:${user}` : toPrincipal(user);
+  const common = { principal, host: values.host.trim(), permission: values.permission };
   const aclsOn = (type, suffix, operations) => {
     const resource = type === "CLUSTER" ? CLUSTER : { type, name: values[`name${suffix}`].trim(), pattern: values[`pattern${suffix}`] };
     if (!resource.name) throw new Error("Enter the name of the resource, or * for all.");
-    if (resource.pattern === "PREFIXED" && resource.name.endsWith("*")) throw new Error("Enter the prefix without *, which would match literally.");
-    return operations.map((operation) => ({ ...common, ...resource, operation }));
+    return operations.map((operation) => ({ ...common, ...withoutStar(resource), operation }));
   };
   const role = data.roles.find(({ name }) => name === values.role);
   const acls = role

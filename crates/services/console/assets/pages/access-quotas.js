@@ -86,15 +86,22 @@ function valueFields({ key, label, unit, hint }, value) {
     !unit && field(`${label} unit`, select(BYTE_UNITS, { name: `${key}-unit`, value: factor })));
 }
 
+/** Returns the name in a field, or null for the default. As in the CLI, "default" in quotes is a real name. */
+function entityName(text) {
+  const name = text.trim();
+  if (name === "" || name === "default") return null;
+  return name === '"default"' ? "default" : name;
+}
+
 /** Opens the dialog that changes `original`, or that creates a quota if `original` is null. */
 function editQuota(page, data, original) {
   const typesOf = (values) => (original ? entityTypes(original.entity) : (values.scope ?? "user").split(","));
   const quotasOf = (values) => QUOTAS.filter((one) => Boolean(one.isForIp) === typesOf(values).includes("ip"));
   const nameField = (type) => h("div", { "data-key": type },
     field(ENTITY_TYPES[type], h("input", { name: type, autocomplete: "off" }),
-      "Leave empty to set the default, for each one without its own quota."));
+      "Leave empty or enter default to set the default, for each one without its own quota."));
   const target = (values) => {
-    const entity = original?.entity ?? Object.fromEntries(typesOf(values).map((type) => [type, values[type].trim() || null]));
+    const entity = original?.entity ?? Object.fromEntries(typesOf(values).map((type) => [type, entityName(values[type])]));
     const amount = ({ key, unit }) => (unit ? Number(values[key]) : Math.round(values[key] * values[`${key}-unit`]));
     const limits = quotasOf(values).filter(({ key }) => values[key] !== "").map((one) => [one.key, amount(one)]);
     if (!limits.length) throw new Error("Enter at least one limit.");
@@ -111,11 +118,15 @@ function editQuota(page, data, original) {
       !original && [field("Applies to", select(SCOPES, { name: "scope" })), typesOf(values).map(nameField)],
       quotasOf(values).map((one) => valueFields(one, original?.values[one.key])),
     ],
-    review: (values) => [
-      original && quotaSummary("Current", [original]),
-      quotaSummary("New", [target(values)]),
-      "Each broker delays the clients that exceed a limit. This affects running clients immediately.",
-    ],
+    review: async (values) => {
+      const quota = target(values);
+      await post("/api/access/quotas", { ...quota, validate_only: true });
+      return [
+        original && quotaSummary("Current", [original]),
+        quotaSummary("New", [quota]),
+        "Each broker delays the clients that exceed a limit. This affects running clients immediately.",
+      ];
+    },
     submit: async (values) => {
       const quota = target(values);
       await post("/api/access/quotas", { entity: quota.entity, values: { ...removalsOf(original), ...quota.values } });

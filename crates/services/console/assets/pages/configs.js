@@ -1,5 +1,6 @@
 // The table of configs and the config editors, which the topic page and the cluster page share.
 
+import { post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { duration, size } from "../lib/format.js";
@@ -129,17 +130,24 @@ export function configTable(page, { scope, mayEdit, effect, save }) {
       action: isReset ? "Reset" : "Save",
       wide: true,
       fields: isReset ? undefined : (values) => valueFields(config, values),
-      review: async (values) => [`This change applies to ${scope}.`, changeTable(byName([config]), changes(values)), await effect(changes(values))],
+      review: async (values) => {
+        const checked = await post("/api/configs/check", changes(values));
+        return [`This change applies to ${scope}.`, changeTable(byName([config]), checked), await effect(checked)];
+      },
       submit: async (values) => {
         await save(changes(values));
         return `${isReset ? "Reset" : "Changed"} ${config.name}.`;
       },
     });
   };
-  const readOnlyBadge = (config) =>
-    (config.is_mirrored ? badge("mirrored", null, "Set by a mirror") : badge("static", null, "Can be changed only in the config file, with a restart"));
+  const readOnlyBadge = (config) => {
+    if (config.is_mirrored) return badge("mirrored", null, "Set by a mirror");
+    if (config.must_be_cluster_wide) return badge("cluster-wide only", null, "Can be changed only for all brokers");
+    return badge("static", null, "Can be changed only in the config file, with a restart");
+  };
+  const canReset = (config) => config.is_overridden && !config.must_be_cluster_wide;
   const actions = (config) => (config.is_read_only ? readOnlyBadge(config) : [
-    config.is_overridden && button(`Reset ${config.name}`, { icon: "RotateCcw", iconOnly: true, small: true, onclick: () => change(config, true) }),
+    canReset(config) && button(`Reset ${config.name}`, { icon: "RotateCcw", iconOnly: true, small: true, onclick: () => change(config, true) }),
     button(`Edit ${config.name}`, { icon: "Pencil", iconOnly: true, small: true, onclick: () => change(config, false) }),
   ]);
   const columns = () => [

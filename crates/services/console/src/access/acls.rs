@@ -1,6 +1,9 @@
 //! Changes ACLs, and explains which rule allows or denies an operation.
 
+use crate::UserContext;
 use crate::caller::Caller;
+use crate::configs::any_broker_configs;
+use crate::json_fields::optional_flag;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use admin_tools::{ACL_ROLES, AclRole};
@@ -10,7 +13,10 @@ use authorizer::{
 };
 use serde::{Serialize, Serializer};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
+use user_input::principal::{PrincipalTypes, to_principal};
+use user_input::rules::{acl_warning, check_acl};
 
 /// The maximum number of ACLs that one request adds, and that it removes.
 const MAX_ACLS: usize = 100;
@@ -89,10 +95,13 @@ pub(super) fn roles() -> Vec<RoleView> {
 struct AclsChanged {
     added: usize,
     removed: usize,
+    /// Doubts about the new ACLs that do not prove them wrong.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    warnings: BTreeSet<String>,
 }
 
 /// Creates the ACLs in `add`, and then deletes exactly those in `remove`. In that order, an edit never leaves a
-/// resource without either ACL.
+/// resource without either ACL. With `validate_only`, only checks the new ACLs.
 pub(crate) async fn change_acls(
     Caller { ctx, .. }: Caller,
     JsonBody(body): JsonBody,
@@ -105,7 +114,16 @@ pub(crate) async fn change_acls(
         ));
     }
 
-    add.iter().try_for_each(validate_new_acl)?;
+    validate_new_acls(&ctx, &add).await?;
+    let warnings = add.iter().filter_map(acl_warning).collect();
+    if optional_flag(&body, "validate_only")? {
+        return Ok(ok_json_response(&AclsChanged {
+            added: 0,
+            removed: 0,
+            warnings,
+        }));
+    }
+
     if !add.is_empty() {
         ctx.admin.create_acls(&add).await?;
     }
@@ -127,6 +145,7 @@ pub(crate) async fn change_acls(
     Ok(ok_json_response(&AclsChanged {
         added: add.len(),
         removed,
+        warnings,
     }))
 }
 
@@ -143,33 +162,26 @@ fn exact_filter(acl: &Acl) -> AclFilter {
 }
 
 /// Rejects invalid ACLs, and those that Kafka accepts although they can never match.
-fn validate_new_acl(acl: &Acl) -> Result<(), HttpError> {
-    let Acl {
-        resource_type,
-        operation,
-        host,
-        ..
-    } = acl;
+async fn validate_new_acls(ctx: &UserContext, acls: &[Acl]) -> Result<(), HttpError> {
     let rejected =
         |reason: &str| HttpError::bad_request(format!("cannot create the ACL: {reason}"));
 
-    if let Err(error) = acl.validate() {
-        return Err(rejected(&error.message));
-    }
+    let types = if acls.iter().all(|acl| acl.principal.starts_with("User:")) {
+        PrincipalTypes::OnlyUser
+    } else {
+        // Without the permission to describe configs, no type can be ruled out.
+        let configs = any_broker_configs(ctx).await.unwrap_or_default();
+        PrincipalTypes::of_broker(
+            configs
+                .iter()
+                .filter_map(|entry| Some((entry.name.as_str(), entry.value.as_deref()?))),
+        )
+    };
 
-    if acl.has_unmatchable_host() {
-        let advice = "use an IP address, a CIDR range or *";
-        let reason = format!("brokers do not resolve the host name {host}; {advice}");
-        return Err(rejected(&reason));
+    for acl in acls {
+        acl.validate().map_err(|error| rejected(&error.message))?;
+        check_acl(acl, types).map_err(|reason| rejected(&reason.to_string()))?;
     }
-
-    let is_applicable =
-        *operation == Operation::All || resource_type.operations().contains(operation);
-    if !is_applicable {
-        let reason = format!("{operation} does not apply to a {resource_type}");
-        return Err(rejected(&reason));
-    }
-
     Ok(())
 }
 
@@ -216,7 +228,7 @@ pub(crate) async fn explain_authorization(
     Caller { ctx, .. }: Caller,
     query: Query,
 ) -> HandlerResult {
-    let principal = with_principal_type(required_parameter(&query, "principal")?);
+    let principal = to_principal(required_parameter(&query, "principal")?);
     let principal = Principal::parse(&principal)
         .ok_or_else(|| HttpError::bad_request("the user name must not be empty"))?;
 
@@ -255,15 +267,6 @@ fn required_parameter<'q>(query: &'q Query, name: &str) -> Result<&'q str, HttpE
     query.get(name).ok_or_else(|| {
         HttpError::bad_request(format!("required query parameter `{name}` is missing"))
     })
-}
-
-/// Adds the type `User` to a principal that has none.
-fn with_principal_type(principal: &str) -> String {
-    if principal.contains(':') {
-        principal.to_owned()
-    } else {
-        format!("User:{principal}")
-    }
 }
 
 fn requested_resource(query: &Query) -> Result<Resource<'_>, HttpError> {

@@ -1,12 +1,14 @@
 //! Changes client quotas.
 
 use crate::caller::Caller;
+use crate::json_fields::optional_flag;
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use client::QuotaEntity;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use user_input::rules::check_quota_entity;
 
 #[derive(Serialize)]
 pub(super) struct QuotaView {
@@ -29,7 +31,8 @@ struct QuotasChanged {
     changed: usize,
 }
 
-/// Sets the quotas in `values` for `entity`. The controller validates the names and values.
+/// Sets the quotas in `values` for `entity`, or only checks them with `validate_only`. The controller validates their
+/// names and values.
 pub(crate) async fn change_quotas(
     Caller { ctx, .. }: Caller,
     JsonBody(body): JsonBody,
@@ -54,6 +57,18 @@ pub(crate) async fn change_quotas(
     }
 
     let entity: QuotaEntity = entity.into_iter().collect();
+    // A stored quota that cannot match must remain removable.
+    if values.values().any(Option::is_some) {
+        check_quota_entity(&entity).map_err(|reason| {
+            HttpError::bad_request(format!("the quota would never apply: {reason}"))
+        })?;
+    }
+
+    if optional_flag(&body, "validate_only")? {
+        ctx.admin.validate_quotas(&entity, &values).await?;
+        return Ok(ok_json_response(&QuotasChanged { changed: 0 }));
+    }
+
     ctx.admin.alter_quotas(&entity, &values).await?;
     Ok(ok_json_response(&QuotasChanged {
         changed: values.len(),
