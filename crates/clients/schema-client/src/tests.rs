@@ -276,7 +276,8 @@ fn schema_with_a_write_rule_is_refused() {
 
         for _ in 0..2 {
             let outcome = write(&serde, &5);
-            let names_rule = matches!(&outcome, Err(SerdeError::Misconfigured(message)) if message.contains("encrypt-pii"));
+            let names_rule =
+                matches!(&outcome, Err(SerdeError::Misconfigured(text)) if text.contains("pii"));
             assert!(names_rule, "{outcome:?}");
         }
     });

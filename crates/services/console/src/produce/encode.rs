@@ -329,6 +329,12 @@ impl<'a> TopicEncoder<'a> {
         message_type: &Value,
     ) -> Result<Vec<u8>, HttpError> {
         let schema = self.parse(version).await?;
+        if let Err(rule) = schema.check_writable() {
+            return Err(HttpError::new(
+                422,
+                format!("cannot encode the {field}: {rule}"),
+            ));
+        }
         let indexes = message_indexes(&schema, message_type)?;
 
         let payload = schema
