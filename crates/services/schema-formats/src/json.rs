@@ -1,14 +1,19 @@
 //! JSON Schema: parsing, references, and compatibility between versions.
 //!
-//! The compatibility check is implemented here because no library provides one. It follows the rules that Confluent
-//! documents for its registry. For example, adding a property to an object that allows undeclared properties (an open
-//! content model) is incompatible, because old data may already have a value of any type under that name.
+//! The compatibility check is implemented here, because it must limit its work and name each incompatibility as
+//! Confluent Schema Registry does. For example, adding a property to an object that allows undeclared properties (an
+//! open content model) is incompatible, because old data may already have a value of any type under that name.
 
 mod compatibility;
+mod draft;
+mod graph;
+mod patterns;
+mod references;
 mod sample;
 mod schema;
-mod shape;
+mod types;
 mod validate;
+mod well_formed;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
 use crate::text;
@@ -17,6 +22,8 @@ pub(crate) use sample::sample;
 use schema::Document;
 pub use schema::Schema;
 use serde_json::Value as Json;
+use std::sync::{Arc, OnceLock};
+use validate::Validator;
 
 impl Schema {
     /// Parses a JSON Schema. A `$ref` in the schema can refer to a document in `imports` by its name.
@@ -31,9 +38,10 @@ impl Schema {
 
         let schema = Schema {
             documents,
+            validator: OnceLock::new(),
             write_rule: None,
         };
-        shape::check_well_formed(&schema)?;
+        well_formed::check_well_formed(&schema)?;
         Ok(schema)
     }
 
@@ -55,17 +63,21 @@ impl Schema {
     #[must_use]
     pub fn resolve_reference(&self, document: usize, reference: &str) -> Option<(usize, &Json)> {
         self.documents.get(document)?;
-        self.resolve_ref(document, reference)
-            .ok()
-            .map(|target| (target.document_index, target.json))
+        self.resolve_by_name(document, reference).ok()
     }
 
-    /// Validates a value.
+    /// Validates a value. Like most validators, this does not check `format`.
     ///
     /// # Errors
-    /// Returns an error with the path of the invalid part.
+    /// Returns an error with the path of the invalid part, or if the validation exceeds a limit.
     pub fn validate(&self, value: &Json) -> Result<(), ValidationError> {
-        validate::validate(self, value).map_err(|rejection| ValidationError(rejection.to_string()))
+        match &**self
+            .validator
+            .get_or_init(|| Arc::new(Validator::for_schema(self)))
+        {
+            Ok(validator) => validator.validate(value),
+            Err(reason) => Err(reason.clone().into()),
+        }
     }
 
     fn print(&self, is_sorted: bool) -> String {

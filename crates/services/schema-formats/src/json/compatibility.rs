@@ -1,20 +1,39 @@
 //! Checks whether every value that the writer schema allows is valid under the reader schema.
+//!
+//! The check looks for a proof, and reports an incompatibility wherever it finds none. Each keyword of the reader must
+//! follow from a [`Case`], which is what is known about the writer's values. If that fails and the writer has a union,
+//! each of its branches is tried as a case of its own.
+//!
+//! There is one exception, as in Confluent Schema Registry: the reader may require a property that has a `default`.
 
 mod array;
+mod case;
+mod classes;
+mod combinations;
+mod evaluated;
 mod limits;
 mod object;
 
+use super::graph::{Graph, NodeId, text_size, value_size};
+use super::patterns::Patterns;
 use super::schema::Schema;
-use super::shape::{Combination, CombinationPart, SchemaShape, Subschema, Type, TypedSchema};
+use super::types::Types;
+use super::validate::Validator;
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
+use crate::parsing::ValidationError;
+use case::Case;
+use classes::Classes;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// Maximum comparison depth. References allow a small schema to nest very deeply.
 const MAX_DEPTH: usize = 150;
-/// Maximum number of subschema comparisons. The limit is needed because the subschemas of `anyOf`, `oneOf` and `allOf`
-/// are compared pairwise.
-const MAX_COMPARISONS: usize = 1_000_000;
+/// Maximum work of a check. A step is about one comparison of two keywords, and unions multiply their number.
+const MAX_STEPS: u64 = 10_000_000;
+/// The steps for comparing two subschemas, whose result stays in memory.
+const STEPS_PER_COMPARISON: u64 = 20;
+/// The steps for compiling a validator, for each unit of its size.
+const STEPS_PER_COMPILED_UNIT: u64 = 10;
 const MAX_DIFFERENCES: usize = 50;
 
 pub(crate) fn find_incompatibilities(
@@ -22,384 +41,352 @@ pub(crate) fn find_incompatibilities(
     writer: &Schema,
     role_labels: ReaderWriterLabels,
 ) -> Vec<Incompatibility> {
-    let comparisons_left = MAX_COMPARISONS;
-    let mut check = CompatibilityChecker {
-        reader,
-        writer,
-        role_labels,
-        result_cache: BTreeMap::new(),
+    if reader.documents == writer.documents {
+        return Vec::new();
+    }
+
+    compare(reader, writer, role_labels).unwrap_or_else(|reason| {
+        vec![Incompatibility {
+            reason: "TOO_LARGE_TO_COMPARE",
+            path: "#/".to_owned(),
+            description: format!("The schemas cannot be compared: {reason}"),
+            detail: None,
+        }]
+    })
+}
+
+fn compare(
+    reader: &Schema,
+    writer: &Schema,
+    role_labels: ReaderWriterLabels,
+) -> Result<Vec<Incompatibility>, ValidationError> {
+    let too_large =
+        || ValidationError("they are nested too deeply or have too many combinations".to_owned());
+
+    let mut graph = Graph::default();
+    let reader = graph.add(reader)?;
+    let writer = graph.add(writer)?;
+    let classes = Classes::of(&graph).ok_or_else(too_large)?;
+
+    let mut checker = CompatibilityChecker {
+        graph: &graph,
+        classes: &classes,
+        patterns: Patterns::new(&graph),
+        validators: BTreeMap::new(),
+        results: BTreeMap::new(),
+        provisional: Vec::new(),
         depth: 0,
-        comparisons_left,
+        steps_left: MAX_STEPS,
+        fills_defaults: true,
+        is_probing: false,
+        failures: 0,
+        role_labels,
         incompatibilities: Vec::new(),
     };
-    check.compare_subschemas(reader.root(), writer.root(), "#/");
-    check.incompatibilities
+    checker.check(reader, &Case::of(&graph, [writer]), "#/");
+
+    if checker.steps_left == 0 {
+        return Err(too_large());
+    }
+    assert_eq!(
+        checker.failures == 0,
+        checker.incompatibilities.is_empty(),
+        "a failure should be reported"
+    );
+    Ok(checker.incompatibilities)
 }
 
 struct CompatibilityChecker<'a> {
-    reader: &'a Schema,
-    writer: &'a Schema,
-    role_labels: ReaderWriterLabels,
-    /// Cached results for the schema pairs compared so far, keyed by their memory addresses. A pair that is still being
-    /// compared counts as compatible, so that the comparison of recursive schemas terminates.
-    result_cache: BTreeMap<(usize, usize), Vec<Incompatibility>>,
+    graph: &'a Graph,
+    classes: &'a Classes,
+    patterns: Patterns,
+    validators: BTreeMap<NodeId, Option<Validator>>,
+
+    results: BTreeMap<Comparison, Outcome>,
+    /// The comparisons that hold if those in progress do, in the order in which they began.
+    provisional: Vec<Comparison>,
     depth: usize,
-    comparisons_left: usize,
+    /// Once this is zero, the results mean nothing.
+    steps_left: u64,
+
+    /// Whether a `default` stands in for a missing property. It does not where a subschema is only tested.
+    fills_defaults: bool,
+    /// Whether failures are only counted, because there may be another proof.
+    is_probing: bool,
+    failures: u64,
+    role_labels: ReaderWriterLabels,
     incompatibilities: Vec<Incompatibility>,
 }
 
-impl<'a> CompatibilityChecker<'a> {
-    /// Compares two subschemas, or repeats the cached result if they have been compared before.
-    fn compare_subschemas(&mut self, reader: Subschema<'a>, writer: Subschema<'a>, path: &str) {
-        let key = (
-            std::ptr::from_ref(reader.json).addr(),
-            std::ptr::from_ref(writer.json).addr(),
-        );
-        if let Some(cached) = self.result_cache.get(&key) {
-            // At least one is reported even at the limit, because callers detect a mismatch by the growth of the list.
-            let capacity = MAX_DIFFERENCES
-                .saturating_sub(self.incompatibilities.len())
-                .max(1);
-            self.incompatibilities
-                .extend(cached.iter().take(capacity).cloned());
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Comparison {
+    reader: NodeId,
+    case: Case,
+    fills_defaults: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Holds,
+    Fails,
+    /// The comparison fails, and its incompatibilities are reported.
+    Reported,
+}
+
+impl CompatibilityChecker<'_> {
+    /// Checks that `reader` accepts every value of `case`.
+    fn check(&mut self, reader: NodeId, case: &Case, path: &str) {
+        if !self.spend(1 + case.size() + text_size(path)) {
+            self.failures += 1;
+            return;
+        }
+        let is_unchanged = case.ids().any(|id| self.classes.are_same(id, reader));
+        if is_unchanged || case.is_empty() || self.graph.node(reader).is_true() {
             return;
         }
 
-        // Assume that the pair is compatible while it is being compared, so that a recursive `$ref`
-        // terminates.
-        self.result_cache.insert(key, Vec::new());
-        let before = self.incompatibilities.len();
-
-        let new = self.reader.shape(reader);
-        let old = self.writer.shape(writer);
-        self.compare_shapes(&new, &old, path);
-
-        self.result_cache
-            .insert(key, self.incompatibilities[before..].to_vec());
+        let comparison = Comparison {
+            reader,
+            case: case.clone(),
+            fills_defaults: self.fills_defaults,
+        };
+        match self.results.get(&comparison) {
+            Some(Outcome::Holds) => {}
+            Some(Outcome::Reported) => self.failures += 1,
+            Some(Outcome::Fails) if self.is_probing => self.failures += 1,
+            Some(Outcome::Fails) | None => self.check_and_remember(comparison, path),
+        }
     }
 
-    fn compare_shapes(&mut self, new: &SchemaShape<'a>, old: &SchemaShape<'a>, path: &str) {
-        if self.depth > MAX_DEPTH || self.comparisons_left == 0 {
-            return self.add_incompatibility(
-                "TOO_LARGE_TO_COMPARE",
-                path,
-                "is nested too deeply or has too many combinations",
-            );
+    fn check_and_remember(&mut self, comparison: Comparison, path: &str) {
+        if self.depth == MAX_DEPTH {
+            return self.add_incompatibility("TOO_LARGE_TO_COMPARE", path, "is nested too deeply");
         }
+        self.spend(STEPS_PER_COMPARISON);
 
+        // A recursive schema comes back to this comparison only for a part of the value, so it may be assumed to hold.
+        let first_dependent = self.provisional.len();
+        self.results.insert(comparison.clone(), Outcome::Holds);
+        self.provisional.push(comparison.clone());
+
+        let failures_before = self.failures;
         self.depth += 1;
-        self.comparisons_left -= 1;
-        self.compare_shapes_unguarded(new, old, path);
+        self.check_by_cases(comparison.reader, &comparison.case, path);
         self.depth -= 1;
-    }
-
-    /// Compares the reader's shape `new` with the writer's shape `old`, without checking the limits on work.
-    fn compare_shapes_unguarded(
-        &mut self,
-        new: &SchemaShape<'a>,
-        old: &SchemaShape<'a>,
-        path: &str,
-    ) {
-        match (new, old) {
-            (SchemaShape::Any, _) | (_, SchemaShape::Never) => {}
-            (SchemaShape::Combined(reader, new), SchemaShape::Combined(writer, old)) => {
-                self.compare_combinations(*reader, new, *writer, old, path);
-            }
-            (SchemaShape::Combined(combination, parts), old) => {
-                self.compare_combined_reader(*combination, parts, old, path)
-            }
-            (new, SchemaShape::Combined(combination, parts)) => {
-                self.compare_combined_writer(new, *combination, parts, path)
-            }
-            (SchemaShape::Typed(reader, new), SchemaShape::Typed(writer, old))
-                if can_read(*reader, *writer) =>
-            {
-                self.compare_typed(*reader, new, old, path)
-            }
-            (SchemaShape::Typed(Type::Integer, ..), SchemaShape::Typed(Type::Number, ..)) => {
-                self.add_incompatibility("TYPE_NARROWED", path, "has a narrower type");
-            }
-            (SchemaShape::Enum(new), SchemaShape::Enum(old)) => self.compare_enums(new, old, path),
-            (SchemaShape::Const(new), SchemaShape::Const(old)) if new == old => {}
-            (SchemaShape::Not(new), SchemaShape::Not(old)) => {
-                self.compare_negations(*new, *old, path)
-            }
-            _ => self.add_incompatibility("TYPE_CHANGED", path, "has a different type"),
-        }
-    }
-
-    /// Compares the keywords of two schemas whose types are compatible. `reader_type` is the type of `new`.
-    fn compare_typed(
-        &mut self,
-        reader_type: Type,
-        new: &TypedSchema<'a>,
-        old: &TypedSchema<'a>,
-        path: &str,
-    ) {
-        match reader_type {
-            Type::String => self.check_string(new.keywords, old.keywords, path),
-            Type::Integer | Type::Number => self.check_number(new.keywords, old.keywords, path),
-            Type::Array => self.check_array(new, old, path),
-            Type::Object => self.check_object(new, old, path),
-            Type::Null | Type::Boolean => {}
-        }
-    }
-
-    fn compare_enums(&mut self, new: &[Json], old: &[Json], path: &str) {
-        if old.iter().all(|value| new.contains(value)) {
+        if self.failures == failures_before {
             return;
         }
 
-        let is_narrower = new.iter().all(|value| old.contains(value));
-        let reason = if is_narrower {
-            "ENUM_ARRAY_NARROWED"
+        for dependent in self.provisional.drain(first_dependent..) {
+            self.results.remove(&dependent);
+        }
+        let outcome = if self.is_probing {
+            Outcome::Fails
         } else {
-            "ENUM_ARRAY_CHANGED"
+            Outcome::Reported
         };
-        self.add_incompatibility(reason, path, "is missing enum values");
+        self.results.insert(comparison, outcome);
     }
 
-    /// Compares the `not` subschemas of the reader and the writer. Their roles are swapped for this comparison, because
-    /// the reader may exclude fewer values than the writer, but not more.
-    fn compare_negations(&mut self, new: Subschema<'a>, old: Subschema<'a>, path: &str) {
-        let mut turned = CompatibilityChecker {
-            reader: self.writer,
-            writer: self.reader,
-            role_labels: self.role_labels,
-            result_cache: BTreeMap::new(),
-            depth: self.depth,
-            comparisons_left: self.comparisons_left,
-            incompatibilities: Vec::new(),
-        };
-        turned.compare_subschemas(old, new, path);
-        self.comparisons_left = turned.comparisons_left;
-        if !turned.incompatibilities.is_empty() {
-            self.add_incompatibility("NOT_TYPE_EXTENDED", path, "excludes more values");
+    fn check_by_cases(&mut self, reader: NodeId, case: &Case, path: &str) {
+        if let Some(values) = case.values(self.graph) {
+            return self.check_values(reader, case, values, path);
         }
-    }
 
-    /// Checks a reader schema that uses `anyOf`, `oneOf` or `allOf` against a writer schema that has a single type.
-    fn compare_combined_reader(
-        &mut self,
-        combination: Combination,
-        parts: &[CombinationPart<'a>],
-        old: &SchemaShape<'a>,
-        path: &str,
-    ) {
-        // An `allOf` accepts a value only if every part does.
-        if combination == Combination::AllOf {
-            for part in parts {
-                let new = self.reader.part_shape(part);
-                self.compare_shapes(&new, old, path);
-            }
+        let Some(union) = self.union_to_split(reader, case) else {
+            return self.check_keywords(reader, case, path);
+        };
+        if self.probe(|checker| checker.check_keywords(reader, case, path)) {
             return;
         }
 
-        // For `anyOf` and `oneOf`, one part that can read is enough.
-        for part in parts {
-            let new = self.reader.part_shape(part);
-            if self.is_shape_readable(&new, old, path) {
+        let failures_before = self.failures;
+        for branch in 0..union.branches(self.graph).len() {
+            self.check(reader, &case.with_branch(self.graph, union, branch), path);
+            if self.failures > failures_before {
                 return;
             }
         }
-        self.add_incompatibility(
-            "TYPE_CHANGED",
-            path,
-            "accepts none of the previously allowed types",
-        );
     }
 
-    /// Checks a reader schema that has a single type against a writer schema that uses `anyOf`, `oneOf` or `allOf`.
-    fn compare_combined_writer(
-        &mut self,
-        new: &SchemaShape<'a>,
-        combination: Combination,
-        parts: &[CombinationPart<'a>],
-        path: &str,
-    ) {
-        let is_readable = if combination == Combination::AllOf {
-            // A value of an `allOf` satisfies every part, so it is enough that the reader can read one of them.
-            parts.iter().any(|part| {
-                let old = self.writer.part_shape(part);
-                self.is_shape_readable(new, &old, path)
-            })
-        } else {
-            self.are_all_parts_readable(new, parts, path)
+    fn check_keywords(&mut self, reader: NodeId, case: &Case, path: &str) {
+        let node = self.graph.node(reader);
+
+        let rejected = case.types().without(node.types);
+        if rejected == Types::FRACTION && node.types.contains(Types::INTEGER) {
+            return self.add_incompatibility("TYPE_NARROWED", path, "has a narrower type");
+        }
+        if rejected != Types::NONE {
+            return self.add_incompatibility("TYPE_CHANGED", path, "has a different type");
+        }
+        if node.values().is_some() {
+            return self.add_incompatibility(
+                "TYPE_CHANGED",
+                path,
+                "allows only the values of an enum or const",
+            );
+        }
+
+        self.check_limits(node, case, path);
+        if case.types().contains(Types::OBJECT) {
+            self.check_object(reader, &case.of_types(Types::OBJECT), path);
+        }
+        if case.types().contains(Types::ARRAY) {
+            self.check_array(reader, &case.of_types(Types::ARRAY), path);
+        }
+        self.check_combinations(node, case, path);
+    }
+
+    /// Checks a case that has no other values than `values`, by validating each.
+    fn check_values(&mut self, reader: NodeId, case: &Case, values: &[Json], path: &str) {
+        let mut lost = values.iter().filter(|value| {
+            case.types().contains(Types::of(value))
+                && self.accepts(reader, value) != Some(true)
+                && case.ids().all(|id| self.accepts(id, value) != Some(false))
+        });
+        let Some(lost) = lost.next() else {
+            return;
         };
 
-        if !is_readable {
-            self.add_incompatibility("TYPE_CHANGED", path, "has a different type");
-        }
-    }
-
-    /// Returns whether `new` accepts all values of each of the writer's `parts`, without reporting incompatibilities.
-    fn are_all_parts_readable(
-        &mut self,
-        new: &SchemaShape<'a>,
-        parts: &[CombinationPart<'a>],
-        path: &str,
-    ) -> bool {
-        let before = self.incompatibilities.len();
-        for part in parts {
-            let old = self.writer.part_shape(part);
-            self.compare_shapes(new, &old, path);
-        }
-
-        let are_readable = self.incompatibilities.len() == before;
-        self.incompatibilities.truncate(before);
-        are_readable
-    }
-
-    /// Returns whether `new` accepts all values of `old`, without reporting the incompatibilities.
-    fn is_shape_readable(
-        &mut self,
-        new: &SchemaShape<'a>,
-        old: &SchemaShape<'a>,
-        path: &str,
-    ) -> bool {
-        let before = self.incompatibilities.len();
-        self.compare_shapes(new, old, path);
-
-        let is_readable = self.incompatibilities.len() == before;
-        self.incompatibilities.truncate(before);
-        is_readable
-    }
-
-    /// Compares a reader schema and a writer schema that both use `anyOf`, `oneOf` or `allOf`.
-    fn compare_combinations(
-        &mut self,
-        reader: Combination,
-        new: &[CombinationPart<'a>],
-        writer: Combination,
-        old: &[CombinationPart<'a>],
-        path: &str,
-    ) {
-        // Changing `oneOf` or `allOf` to `anyOf` is safe, because any value that matched before still matches. No other
-        // change between these keywords is guaranteed to be safe.
-        if reader != writer && reader != Combination::AnyOf {
-            return self.add_incompatibility(
-                "COMBINED_TYPE_CHANGED",
-                path,
-                "uses a different combining keyword (anyOf, oneOf or allOf)",
-            );
-        }
-
-        if reader == Combination::AllOf && new.len() > old.len() {
-            return self.add_incompatibility(
-                "PRODUCT_TYPE_EXTENDED",
-                path,
-                "has more allOf constraints",
-            );
-        }
-        if writer != Combination::AllOf && new.len() < old.len() {
-            return self.add_incompatibility("SUM_TYPE_NARROWED", path, "has fewer branches");
-        }
-
-        // A value of an old `allOf` satisfies all old parts, so each new `allOf` part needs a partner, but
-        // one branch of a new `anyOf` is enough. Otherwise, the value may come from any old branch.
-        let required_pairs = match (writer, reader) {
-            (Combination::AllOf, Combination::AllOf) => new.len(),
-            (Combination::AllOf, _) => 1,
-            (Combination::AnyOf | Combination::OneOf, _) => old.len(),
+        let reason = match self.graph.node(reader).values() {
+            Some(kept) if self.accepts_all(case, kept) => "ENUM_ARRAY_NARROWED",
+            Some(_) => "ENUM_ARRAY_CHANGED",
+            None => "TYPE_CHANGED",
         };
-        if self.max_matching(new, old) < required_pairs {
-            self.add_incompatibility(
-                "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
-                path,
-                "has a branch that does not match any old one",
-            );
-        }
+        self.add_incompatibility(reason, path, &format!("rejects the value {lost}"));
     }
 
-    /// Pairs each new subschema with a different old subschema that it can read, and returns the largest possible
-    /// number of pairs. This is a maximum bipartite matching, computed with augmenting paths.
-    fn max_matching(&mut self, new: &[CombinationPart<'a>], old: &[CombinationPart<'a>]) -> usize {
-        let before = self.incompatibilities.len();
-        let mut readers_of = vec![Vec::new(); old.len()];
+    fn accepts_all(&mut self, case: &Case, values: &[Json]) -> bool {
+        values
+            .iter()
+            .all(|value| case.ids().all(|id| self.accepts(id, value) == Some(true)))
+    }
 
-        for (old_index, old_part) in old.iter().enumerate() {
-            for (new_index, new_part) in new.iter().enumerate() {
-                let new_shape = self.reader.part_shape(new_part);
-                let old_shape = self.writer.part_shape(old_part);
-                self.compare_shapes(&new_shape, &old_shape, "#");
-
-                if self.incompatibilities.len() == before {
-                    readers_of[old_index].push(new_index);
-                }
-                self.incompatibilities.truncate(before);
-            }
+    /// Returns whether a subschema accepts a value, or `None` if that is unknown.
+    fn accepts(&mut self, id: NodeId, value: &Json) -> Option<bool> {
+        if !self.spend(value_size(value)) {
+            return None;
         }
 
-        count_pairs(&readers_of, new.len())
+        let validator = match self.validators.remove(&id) {
+            Some(known) => known,
+            None => self.compile(id),
+        };
+
+        // A validation that stops early spends all the steps that it is given, so it gets only a share.
+        let share = self.steps_left.min(MAX_STEPS / 100);
+        let mut unspent = share;
+        let is_valid = validator
+            .as_ref()
+            .and_then(|validator| validator.is_valid(value, &mut unspent).ok());
+        self.spend(share - unspent);
+
+        self.validators.insert(id, validator);
+        is_valid
+    }
+
+    fn compile(&mut self, id: NodeId) -> Option<Validator> {
+        let validator = Validator::for_node(self.graph, id, &mut self.patterns).ok();
+
+        // A failure may have looked at the whole graph.
+        let size = validator
+            .as_ref()
+            .map_or(self.graph.nodes().len() as u64, |validator| validator.size);
+        self.spend(STEPS_PER_COMPILED_UNIT * size);
+        validator
+    }
+
+    /// Returns whether `checks` find no incompatibility, without reporting any.
+    fn probe(&mut self, checks: impl FnOnce(&mut Self)) -> bool {
+        let failures_before = self.failures;
+        let was_probing = std::mem::replace(&mut self.is_probing, true);
+
+        checks(self);
+
+        self.is_probing = was_probing;
+        std::mem::replace(&mut self.failures, failures_before) == failures_before
+    }
+
+    /// Returns whether `reader` accepts every value of `case`, without reporting anything.
+    fn holds(&mut self, reader: NodeId, case: &Case) -> bool {
+        self.probe(|checker| checker.check(reader, case, ""))
+    }
+
+    /// Like [`Self::holds`], for a subschema that is tested on the value as it was written.
+    fn holds_without_defaults(&mut self, reader: NodeId, case: &Case) -> bool {
+        let filled_defaults = std::mem::replace(&mut self.fills_defaults, false);
+        let holds = self.holds(reader, case);
+
+        self.fills_defaults = filled_defaults;
+        holds
+    }
+
+    /// Subtracts work from the budget, and returns whether any is left.
+    fn spend(&mut self, steps: u64) -> bool {
+        self.steps_left = self.steps_left.saturating_sub(steps);
+        self.steps_left > 0
     }
 
     fn add_incompatibility(&mut self, reason: &'static str, path: &str, detail: &str) {
-        let ReaderWriterLabels { reader, writer } = self.role_labels;
-        let is_comparative = ["more", "narrower", "fewer"]
+        self.add_described(reason, path, |ReaderWriterLabels { reader, writer }| {
+            let is_comparative = [
+                "has more ",
+                "has a narrower ",
+                "has fewer ",
+                "excludes more ",
+            ]
             .iter()
-            .any(|word| detail.contains(word));
+            .any(|start| detail.starts_with(start));
 
-        let description = if is_comparative {
-            format!("The {reader} schema {detail} at path '{path}' than the {writer} schema")
-        } else {
-            format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema")
-        };
-        self.add_described(reason, path, description);
+            if is_comparative {
+                format!("The {reader} schema {detail} at path '{path}' than the {writer} schema")
+            } else {
+                format!("The {reader} schema {detail} at path '{path}', unlike the {writer} schema")
+            }
+        });
     }
 
-    fn add_described(&mut self, reason: &'static str, path: &str, description: String) {
+    /// Reports a keyword that has changed in a way that may or may not be compatible.
+    fn add_unproven(&mut self, keyword: &str, path: &str) {
+        let path = child_path(path, keyword);
+
+        self.add_described("KEYWORD_CHANGED", &path, |ReaderWriterLabels { reader, writer }| {
+            format!(
+                "The keyword '{keyword}' at path '{path}' of the {reader} schema may reject values that the {writer} \
+                 schema allows"
+            )
+        });
+    }
+
+    fn add_described(
+        &mut self,
+        reason: &'static str,
+        path: &str,
+        describe: impl FnOnce(ReaderWriterLabels) -> String,
+    ) {
+        self.failures += 1;
+        if self.is_probing || self.incompatibilities.len() == MAX_DIFFERENCES {
+            return;
+        }
+
         self.incompatibilities.push(Incompatibility {
             reason,
             path: path.to_owned(),
-            description,
+            description: describe(self.role_labels),
             detail: None,
         });
     }
 }
 
-/// Returns the size of a maximum matching. `readers_of` lists, for each old subschema, the new ones that can read it.
-fn count_pairs(readers_of: &[Vec<usize>], new_count: usize) -> usize {
-    let mut partner = vec![None; new_count];
-    for old in 0..readers_of.len() {
-        find_augmenting_path(old, readers_of, &mut partner, &mut vec![false; new_count]);
-    }
-
-    partner.iter().flatten().count()
-}
-
-/// Pairs the subschema `old` with a new one, moving other pairs if necessary. Returns whether that was possible.
-///
-/// This is one step of Kuhn's algorithm for bipartite matching. `readers_of[old]` lists the new subschemas that can
-/// read `old`, `partner[new]` is the old one that `new` is paired with, and `tried` marks the new ones already visited.
-fn find_augmenting_path(
-    old: usize,
-    readers_of: &[Vec<usize>],
-    partner: &mut [Option<usize>],
-    tried: &mut [bool],
-) -> bool {
-    for &new in &readers_of[old] {
-        if tried[new] {
-            continue;
-        }
-        tried[new] = true;
-
-        let is_free = match partner[new] {
-            None => true,
-            Some(other) => find_augmenting_path(other, readers_of, partner, tried),
-        };
-        if is_free {
-            partner[new] = Some(old);
-            return true;
-        }
-    }
-
-    false
-}
-
-fn can_read(reader: Type, writer: Type) -> bool {
-    reader == writer || (reader, writer) == (Type::Number, Type::Integer)
-}
-
 fn child_path(path: &str, part: impl std::fmt::Display) -> String {
     format!("{}/{part}", path.trim_end_matches('/'))
 }
+
+fn nested_path(path: &str, keyword: &str, name: impl std::fmt::Display) -> String {
+    child_path(&child_path(path, keyword), name)
+}
+
+#[cfg(test)]
+mod generated_tests;
+#[cfg(test)]
+mod tests;

@@ -1,604 +1,259 @@
-//! Validates a value against a JSON Schema.
+//! Validates a value with the `jsonschema` crate, within a limit on work.
 //!
-//! This is a custom validator because users supply both schemas and values, so the work per validation must be limited.
-//! The `jsonschema` crate (0.68) has no such limit, and one small request could occupy a service's thread for hours.
+//! Users supply both schemas and values, and the library has no such limit. It therefore gets each subschema as
+//! `allOf: [STEP, SUBSCHEMA]`, where the step is a keyword of ours.
 //!
-//! Like most validators, this module does not check `format`. Any other unsupported keyword is an error, so that no
-//! value passes unchecked.
+//! The library gets a [`Graph`], which has no `format` and no reference to anything outside it.
 
+mod steps;
+
+use super::draft::IN_PLACE_APPLICATORS;
+use super::graph::{Graph, NodeId, value_size};
+use super::patterns::Patterns;
 use super::schema::Schema;
-use super::shape::Subschema;
-use serde_json::{Map, Value as Json};
+use super::types::Types;
+use crate::parsing::ValidationError;
+use jsonschema::error::ValidationErrorKind;
+use serde_json::{Map, Value as Json, json};
+use std::collections::BTreeSet;
+use steps::{Step, metered};
 
-/// Maximum nesting depth of schemas and values.
-const MAX_DEPTH: usize = 150;
-/// Maximum number of validation steps. The limit is needed because every branch of `anyOf`, `oneOf` and `allOf` is
-/// tried in turn.
-const MAX_STEPS: usize = 1_000_000;
-const UNSUPPORTED_KEYWORDS: [&str; 4] = [
-    "unevaluatedProperties",
-    "unevaluatedItems",
-    "$dynamicRef",
-    "$recursiveRef",
-];
-/// How far a quotient may be from an integer and still satisfy `multipleOf`.
-const MULTIPLE_OF_TOLERANCE: f64 = 1e-9;
+/// Maximum number of steps for one value. A step applies one subschema to one small part of the value.
+const MAX_STEPS: u64 = 5_000_000;
+/// Maximum number of subschemas on the stack: the depth of a value times that of the combinations in its schema.
+const MAX_NESTING: usize = 256;
+/// Maximum number of subschemas that all `unevaluatedProperties` and `unevaluatedItems` look into. The library compiles
+/// them again for each of these keywords.
+const MAX_EVALUATED_SUBSCHEMAS: u64 = 100_000;
+const STEP_KEYWORD: &str = "thalweg:step";
+const MISMATCH_KEYWORD: &str = "thalweg:mismatch";
 
-type Object = Map<String, Json>;
-type JsonValidationResult = Result<(), Rejection>;
-
-/// Why a value is not accepted.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Rejection {
-    /// The value violates the schema.
-    #[error("{0}")]
-    Mismatch(String),
-    /// The validator cannot tell whether the value matches, because of a limit or of a schema that it cannot apply.
-    #[error("{0}")]
-    Undecided(String),
+/// The reason why it is unknown whether a value is valid.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(super) enum Unchecked {
+    #[error("the schema cannot be applied: {0}")]
+    Unusable(String),
+    #[error("validation exceeded the limit on steps; simplify the schema or split the value")]
+    TooManySteps,
+    #[error("the value is nested more than {0} levels deep, which is the limit for this schema")]
+    TooDeep(usize),
+    #[error(
+        "the schema's pattern {0} is invalid or too large, or has a lookaround or a backreference"
+    )]
+    Pattern(String),
 }
 
-pub(super) fn validate(schema: &Schema, value: &Json) -> JsonValidationResult {
-    Validator {
-        schema,
-        depth: 0,
-        steps_left: MAX_STEPS,
-    }
-    .validate_value(schema.root(), value, "")
+/// A compiled subschema.
+#[derive(Debug)]
+pub(super) struct Validator {
+    compiled: jsonschema::Validator,
+    max_value_depth: usize,
+    /// The size of the compiled schema, in units of [`value_size`].
+    pub(super) size: u64,
 }
 
-struct Validator<'a> {
-    schema: &'a Schema,
-    depth: usize,
-    steps_left: usize,
-}
+impl Validator {
+    pub(super) fn for_schema(schema: &Schema) -> Result<Validator, Unchecked> {
+        let mut graph = Graph::default();
+        let root = graph
+            .add(schema)
+            .map_err(|error| Unchecked::Unusable(error.0))?;
 
-impl<'a> Validator<'a> {
-    fn validate_value(
-        &mut self,
-        subschema: Subschema<'a>,
-        value: &Json,
-        at: &str,
-    ) -> JsonValidationResult {
-        if self.depth > MAX_DEPTH || self.steps_left == 0 {
-            return Err(Rejection::Undecided(
-                "validation exceeded the limit on nesting depth or number of steps".to_owned(),
-            ));
-        }
-
-        self.depth += 1;
-        self.steps_left -= 1;
-        let checked = self.check_keywords(subschema, value, at);
-        self.depth -= 1;
-        checked
+        Validator::for_node(&graph, root, &mut Patterns::new(&graph))
     }
 
-    /// Returns whether a value matches a subschema. Fails if that is undecided, which must not count as a mismatch:
-    /// under a keyword such as `not`, the value would pass unchecked.
-    fn matches(
-        &mut self,
-        subschema: Subschema<'a>,
-        value: &Json,
-        at: &str,
-    ) -> Result<bool, Rejection> {
-        match self.validate_value(subschema, value, at) {
-            Ok(()) => Ok(true),
-            Err(Rejection::Mismatch(_)) => Ok(false),
-            Err(undecided @ Rejection::Undecided(_)) => Err(undecided),
+    pub(super) fn for_node(
+        graph: &Graph,
+        root: NodeId,
+        patterns: &mut Patterns,
+    ) -> Result<Validator, Unchecked> {
+        let mut definitions = Map::new();
+        let mut steps = Vec::new();
+        let mut in_place_depth = 1;
+        let mut evaluated: u64 = 0;
+
+        for id in reachable(graph, root) {
+            let mut schema = graph
+                .node(id)
+                .to_json(|keyword, child| subschema(graph, keyword, child));
+            wrap_unions(graph, id, &mut schema);
+            let step = Step::new(graph, id, &mut schema, patterns);
+            definitions.insert(
+                id.0.to_string(),
+                json!({"allOf": [{STEP_KEYWORD: steps.len()}, schema]}),
+            );
+            steps.push(step);
+
+            in_place_depth = in_place_depth.max(graph.in_place_size(id).depth);
+            evaluated = evaluated.saturating_add(evaluated_subschemas(graph, id));
         }
+        if evaluated > MAX_EVALUATED_SUBSCHEMAS {
+            return Err(Unchecked::Unusable(format!(
+                "unevaluatedProperties and unevaluatedItems depend on more than {MAX_EVALUATED_SUBSCHEMAS} subschemas"
+            )));
+        }
+
+        let mut document = reference(root);
+        document["$defs"] = Json::Object(definitions);
+        let options = patterns
+            .options()
+            .with_keyword(STEP_KEYWORD, move |_, index, _| {
+                let index = index.as_u64().expect("the value of a step is its index");
+                Ok(Box::new(steps[index as usize].clone()))
+            });
+        let options = options.with_keyword(MISMATCH_KEYWORD, |_, message, _| {
+            Ok(Box::new(Mismatch(
+                message.as_str().unwrap_or_default().to_owned(),
+            )))
+        });
+
+        Ok(Validator {
+            compiled: options
+                .build(&document)
+                .map_err(|error| Unchecked::Unusable(error.to_string()))?,
+            max_value_depth: MAX_NESTING / in_place_depth,
+            size: value_size(&document),
+        })
     }
 
-    /// Checks a value against every keyword of a subschema. `at` is the value's JSON pointer, for error messages.
-    fn check_keywords(
-        &mut self,
-        subschema: Subschema<'a>,
-        value: &Json,
-        at: &str,
-    ) -> JsonValidationResult {
-        let subschema = self
-            .schema
-            .follow_refs(subschema)
-            .map_err(|invalid| Rejection::Undecided(invalid.0))?;
-        let schema = match subschema.json {
-            Json::Bool(true) => return Ok(()),
-            Json::Object(schema) => schema,
-            _ => {
-                return Err(Rejection::Mismatch(format!(
-                    "{} is not allowed",
-                    path_label(at)
-                )));
-            }
-        };
-
-        check_supported(schema)?;
-        check_type(schema, value, at)?;
-        check_allowed_values(schema, value, at)?;
-
-        match value {
-            Json::Number(number) => check_number(schema, number.as_f64().unwrap_or_default(), at)?,
-            Json::String(text) => check_text(schema, text, at)?,
-            Json::Array(items) => self.check_array(subschema, schema, items, at)?,
-            Json::Object(object) => self.check_object(subschema, schema, object, at)?,
-            Json::Null | Json::Bool(_) => {}
-        }
-
-        self.check_combinations(subschema, schema, value, at)
-    }
-
-    /// Checks the keywords that apply other subschemas to the same value: `allOf`, `anyOf`, `oneOf`, `not` and `if`.
-    fn check_combinations(
-        &mut self,
-        subschema: Subschema<'a>,
-        schema: &'a Object,
-        value: &Json,
-        at: &str,
-    ) -> JsonValidationResult {
-        if let Some(Json::Array(parts)) = schema.get("allOf") {
-            for part in parts {
-                self.validate_value(subschema.child(part), value, at)?;
-            }
-        }
-
-        for keyword in ["anyOf", "oneOf"] {
-            if let Some(Json::Array(parts)) = schema.get(keyword) {
-                self.check_alternatives(subschema, keyword, parts, value, at)?;
-            }
-        }
-
-        if let Some(excluded) = schema.get("not") {
-            let is_match = self.matches(subschema.child(excluded), value, at)?;
-            if is_match {
-                return Err(Rejection::Mismatch(format!(
-                    "{} matches the schema excluded by `not`",
-                    path_label(at)
-                )));
-            }
-        }
-
-        if let Some(condition) = schema.get("if") {
-            let is_match = self.matches(subschema.child(condition), value, at)?;
-            let branch = if is_match { "then" } else { "else" };
-            if let Some(branch) = schema.get(branch) {
-                self.validate_value(subschema.child(branch), value, at)?;
-            }
-        }
-
-        Ok(())
-    }
-
-    /// Checks that a value matches at least one of the `parts` of `anyOf`, or exactly one of those of `oneOf`.
-    fn check_alternatives(
-        &mut self,
-        subschema: Subschema<'a>,
-        keyword: &str,
-        parts: &'a [Json],
-        value: &Json,
-        at: &str,
-    ) -> JsonValidationResult {
-        let mut match_count = 0;
-        let mut last_reason = String::new();
-        let mut undecided = None;
-        for part in parts {
-            match self.validate_value(subschema.child(part), value, at) {
-                Ok(()) => match_count += 1,
-                Err(Rejection::Mismatch(reason)) => last_reason = reason,
-                Err(Rejection::Undecided(reason)) => undecided = Some(reason),
-            }
-        }
-
-        // One match satisfies `anyOf`, whatever the outcome of its other parts.
-        if keyword == "anyOf" && match_count > 0 {
+    /// Validates a value. The error has the path of the invalid part, but not its content.
+    pub(super) fn validate(&self, value: &Json) -> Result<(), ValidationError> {
+        let mut steps_left = MAX_STEPS;
+        if self.is_valid(value, &mut steps_left)? {
             return Ok(());
         }
-        // An undecided part might match, so the number of matches is unknown.
-        if let Some(reason) = undecided {
-            return Err(Rejection::Undecided(reason));
-        }
 
-        let label = path_label(at);
-        if match_count == 0 {
-            return Err(Rejection::Mismatch(format!(
-                "{label} matches no subschema of {keyword}: {last_reason}"
-            )));
-        }
-        if match_count > 1 {
-            return Err(Rejection::Mismatch(format!(
-                "{label} matches more than one subschema of oneOf"
-            )));
-        }
-
-        Ok(())
+        let mut steps_left = MAX_STEPS;
+        let reason = match metered(&mut steps_left, || self.compiled.validate(value)) {
+            Ok(Err(error)) => describe(&error),
+            Ok(Ok(())) | Err(_) => "the value is invalid, and too large to say where".to_owned(),
+        };
+        Err(ValidationError(reason))
     }
 
-    /// Checks an array's length, the uniqueness and the schemas of its items, and `contains`.
-    fn check_array(
-        &mut self,
-        subschema: Subschema<'a>,
-        schema: &'a Object,
-        items: &[Json],
-        at: &str,
-    ) -> JsonValidationResult {
-        check_count(schema, ["minItems", "maxItems"], items.len(), "items", at)?;
-        check_unique_items(schema, items, at)?;
-
-        let (leading, rest) = item_schemas(schema);
-        for (index, item) in items.iter().enumerate() {
-            if let Some(expected) = leading.get(index).or(rest) {
-                self.validate_value(subschema.child(expected), item, &format!("{at}/{index}"))?;
-            }
+    /// Returns whether a value is valid, and subtracts the work from `steps_left`.
+    pub(super) fn is_valid(&self, value: &Json, steps_left: &mut u64) -> Result<bool, Unchecked> {
+        if is_deeper_than(value, self.max_value_depth) {
+            return Err(Unchecked::TooDeep(self.max_value_depth));
         }
 
-        if let Some(expected) = schema.get("contains") {
-            let mut match_count = 0;
-            for item in items {
-                let is_match = self.matches(subschema.child(expected), item, at)?;
-                if is_match {
-                    match_count += 1;
-                }
-            }
-            check_contains_count(schema, match_count, at)?;
-        }
-
-        Ok(())
-    }
-
-    /// Checks an object's size, its required properties, the name and value of each property, and its dependencies.
-    fn check_object(
-        &mut self,
-        subschema: Subschema<'a>,
-        schema: &'a Object,
-        object: &Object,
-        at: &str,
-    ) -> JsonValidationResult {
-        check_count(
-            schema,
-            ["minProperties", "maxProperties"],
-            object.len(),
-            "properties",
-            at,
-        )?;
-        check_required(schema.get("required"), object, at)?;
-
-        for (name, value) in object {
-            let at = format!("{at}/{name}");
-            if let Some(names) = schema.get("propertyNames") {
-                self.validate_value(subschema.child(names), &Json::from(name.as_str()), &at)?;
-            }
-            for expected in property_schemas(schema, name)? {
-                self.validate_value(subschema.child(expected), value, &at)?;
-            }
-        }
-
-        for dependency in triggered_dependencies(schema, object) {
-            // A dependency is either a list of required properties or a schema for the whole object.
-            if dependency.is_array() {
-                check_required(Some(dependency), object, at)?;
-            } else {
-                self.validate_value(
-                    subschema.child(dependency),
-                    &Json::Object(object.clone()),
-                    at,
-                )?;
-            }
-        }
-
-        Ok(())
+        metered(steps_left, || self.compiled.is_valid(value))
     }
 }
 
-fn check_supported(schema: &Object) -> JsonValidationResult {
-    for keyword in UNSUPPORTED_KEYWORDS {
-        if schema.contains_key(keyword) {
-            return Err(Rejection::Undecided(format!(
-                "the schema uses {keyword}, which the validator does not support"
-            )));
-        }
+impl From<Unchecked> for ValidationError {
+    fn from(reason: Unchecked) -> ValidationError {
+        ValidationError(reason.to_string())
     }
-
-    Ok(())
 }
 
-/// Checks `enum` and `const`.
-fn check_allowed_values(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
-    if let Some(Json::Array(allowed)) = schema.get("enum")
-        && !allowed.iter().any(|allowed| json_equal(allowed, value))
+fn reachable(graph: &Graph, root: NodeId) -> BTreeSet<NodeId> {
+    let mut found = BTreeSet::from([root]);
+    let mut pending = vec![root];
+
+    while let Some(id) = pending.pop() {
+        pending.extend(
+            graph
+                .node(id)
+                .children()
+                .filter(|child| found.insert(*child)),
+        );
+    }
+    found
+}
+
+/// Returns the text for a subschema of `keyword`.
+fn subschema(graph: &Graph, keyword: &str, id: NodeId) -> Json {
+    // The library explains `additionalProperties: false` better than a reference to `false`.
+    if graph.node(id).is_false() && !IN_PLACE_APPLICATORS.contains(&keyword) {
+        return Json::Bool(false);
+    }
+
+    reference(id)
+}
+
+/// Moves a node's `anyOf` and `oneOf` into conditions. To explain a union, the library would collect the errors of all
+/// its branches, each with a copy of the value.
+fn wrap_unions(graph: &Graph, id: NodeId, schema: &mut Json) {
+    for (keyword, message) in [
+        ("anyOf", "matches no subschema of anyOf"),
+        ("oneOf", "matches no subschema of oneOf, or more than one"),
+    ] {
+        let Some(branches) = schema
+            .as_object_mut()
+            .and_then(|schema| schema.shift_remove(keyword))
+        else {
+            continue;
+        };
+
+        // If the union only makes a subschema nullable, that subschema explains the mismatch.
+        let mut explanations = vec![json!({MISMATCH_KEYWORD: message})];
+        let is_not_null = |branch: &&NodeId| graph.node(**branch).types != Types::NULL;
+        if let [only] = Vec::from_iter(graph.node(id).list(keyword).iter().filter(is_not_null))[..]
+        {
+            explanations.insert(0, reference(*only));
+        }
+
+        let mut parts = schema["allOf"].as_array().cloned().unwrap_or_default();
+        parts.push(json!({"if": {keyword: branches}, "else": {"allOf": explanations}}));
+        schema["allOf"] = Json::Array(parts);
+    }
+}
+
+fn reference(id: NodeId) -> Json {
+    json!({"$ref": format!("#/$defs/{}", id.0)})
+}
+
+/// Returns the number of subschemas that a node looks into to find the unevaluated parts of a value.
+fn evaluated_subschemas(graph: &Graph, id: NodeId) -> u64 {
+    let node = graph.node(id);
+
+    match node
+        .one("unevaluatedProperties")
+        .or(node.one("unevaluatedItems"))
     {
-        return Err(Rejection::Mismatch(format!(
-            "{} is not one of the enum values",
-            path_label(at)
-        )));
-    }
-
-    if let Some(constant) = schema.get("const")
-        && !json_equal(constant, value)
-    {
-        return Err(Rejection::Mismatch(format!(
-            "{} must be {constant}",
-            path_label(at)
-        )));
-    }
-
-    Ok(())
-}
-
-fn check_unique_items(schema: &Object, items: &[Json], at: &str) -> JsonValidationResult {
-    if schema.get("uniqueItems") != Some(&Json::Bool(true)) {
-        return Ok(());
-    }
-
-    for (index, item) in items.iter().enumerate() {
-        if items[..index].iter().any(|other| json_equal(other, item)) {
-            return Err(Rejection::Mismatch(format!(
-                "{} has duplicate items",
-                path_label(at)
-            )));
-        }
-    }
-
-    Ok(())
-}
-
-/// Returns the schemas of an array's leading items, and the schema of all remaining items.
-fn item_schemas(schema: &Object) -> (&[Json], Option<&Json>) {
-    match (schema.get("prefixItems"), schema.get("items")) {
-        (Some(Json::Array(leading)), rest) => (leading.as_slice(), rest),
-        (_, Some(Json::Array(leading))) => (leading.as_slice(), schema.get("additionalItems")),
-        (_, rest) => (&[], rest),
+        Some(_) => graph.in_place_size(id).expanded,
+        None => 0,
     }
 }
 
-/// Checks the number of items that match `contains` against `minContains` and `maxContains`.
-fn check_contains_count(schema: &Object, count: u64, at: &str) -> JsonValidationResult {
-    let min = schema
-        .get("minContains")
-        .and_then(Json::as_u64)
-        .unwrap_or(1);
-    let max = schema
-        .get("maxContains")
-        .and_then(Json::as_u64)
-        .unwrap_or(u64::MAX);
+fn is_deeper_than(value: &Json, levels: usize) -> bool {
+    let is_too_deep = |part| levels == 0 || is_deeper_than(part, levels - 1);
 
-    if count < min || count > max {
-        return Err(Rejection::Mismatch(format!(
-            "{} has {count} items matching `contains`, outside the allowed range",
-            path_label(at)
-        )));
-    }
-
-    Ok(())
-}
-
-/// Returns the schemas that apply to the property `name`: those that declare it or match it by pattern, or else
-/// `additionalProperties`.
-fn property_schemas<'a>(schema: &'a Object, name: &str) -> Result<Vec<&'a Json>, Rejection> {
-    let mut schemas = Vec::new();
-    if let Some(Json::Object(properties)) = schema.get("properties") {
-        schemas.extend(properties.get(name));
-    }
-
-    if let Some(Json::Object(patterns)) = schema.get("patternProperties") {
-        for (pattern, pattern_schema) in patterns {
-            if is_match(pattern, name)? {
-                schemas.push(pattern_schema);
-            }
-        }
-    }
-
-    if schemas.is_empty() {
-        schemas.extend(schema.get("additionalProperties"));
-    }
-    Ok(schemas)
-}
-
-/// Returns the dependencies of the properties that `object` has. Each is a list of names or a schema.
-fn triggered_dependencies<'a>(
-    schema: &'a Object,
-    object: &Object,
-) -> impl Iterator<Item = &'a Json> {
-    let keywords = ["dependencies", "dependentRequired", "dependentSchemas"];
-    let dependencies = keywords
-        .into_iter()
-        .filter_map(|keyword| schema.get(keyword)?.as_object())
-        .flatten();
-
-    dependencies
-        .filter(|(name, _)| object.contains_key(*name))
-        .map(|(_, dependency)| dependency)
-}
-
-fn check_type(schema: &Object, value: &Json, at: &str) -> JsonValidationResult {
-    match schema.get("type") {
-        None => Ok(()),
-        Some(Json::Array(names)) if names.iter().any(|name| has_type(value, name)) => Ok(()),
-        Some(name) if has_type(value, name) => Ok(()),
-        Some(expected) => Err(Rejection::Mismatch(format!(
-            "{} must be {expected}",
-            path_label(at)
-        ))),
+    match value {
+        Json::Array(items) => items.iter().any(is_too_deep),
+        Json::Object(entries) => entries.values().any(is_too_deep),
+        Json::Null | Json::Bool(_) | Json::Number(_) | Json::String(_) => false,
     }
 }
 
-fn has_type(value: &Json, type_name: &Json) -> bool {
-    match type_name.as_str().unwrap_or_default() {
-        "null" => value.is_null(),
-        "boolean" => value.is_boolean(),
-        "number" => value.is_number(),
-        "integer" => value.as_f64().is_some_and(|number| number.fract() == 0.0),
-        "string" => value.is_string(),
-        "array" => value.is_array(),
-        "object" => value.is_object(),
-        _ => false,
+/// Describes an error by the path of the invalid part.
+fn describe(error: &jsonschema::ValidationError<'_>) -> String {
+    let path = error.instance_path().as_str();
+    let part = if path.is_empty() { "the value" } else { path };
+
+    match error.kind() {
+        ValidationErrorKind::Not { .. } => format!("{part} matches the schema excluded by `not`"),
+        ValidationErrorKind::Custom { message, .. } => format!("{part} {message}"),
+        _ => match error.masked_with(part).to_string() {
+            message if message.contains(path) => message,
+            message => format!("{path}: {message}"),
+        },
     }
 }
 
-/// Checks a number against the schema's limits and `multipleOf`, and reports the first violation.
-fn check_number(schema: &Object, number: f64, at: &str) -> JsonValidationResult {
-    let Some(keyword) = violated_number_keyword(schema, number) else {
-        return Ok(());
-    };
+/// The keyword that rejects every value with a message.
+struct Mismatch(String);
 
-    Err(Rejection::Mismatch(format!(
-        "{} violates {keyword} {}",
-        path_label(at),
-        schema[keyword]
-    )))
-}
-
-/// Returns the first numeric keyword of `schema` that `number` violates.
-fn violated_number_keyword(schema: &Object, number: f64) -> Option<&'static str> {
-    let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
-    // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and `maximum`.
-    let is_exclusive = |keyword: &str| schema.get(keyword) == Some(&Json::Bool(true));
-
-    if let Some(min) = limit("minimum")
-        && (number < min || (number == min && is_exclusive("exclusiveMinimum")))
-    {
-        return Some("minimum");
-    }
-    if let Some(max) = limit("maximum")
-        && (number > max || (number == max && is_exclusive("exclusiveMaximum")))
-    {
-        return Some("maximum");
+impl<'i> jsonschema::Keyword<'i> for Mismatch {
+    fn validate(&self, _: &'i Json) -> Result<(), jsonschema::ValidationError<'i>> {
+        Err(jsonschema::ValidationError::custom(self.0.clone()))
     }
 
-    if let Some(min) = limit("exclusiveMinimum")
-        && number <= min
-    {
-        return Some("exclusiveMinimum");
+    fn is_valid(&self, _: &'i Json) -> bool {
+        false
     }
-    if let Some(max) = limit("exclusiveMaximum")
-        && number >= max
-    {
-        return Some("exclusiveMaximum");
-    }
-
-    if let Some(factor) = limit("multipleOf")
-        && distance_to_integer(number / factor) > MULTIPLE_OF_TOLERANCE
-    {
-        return Some("multipleOf");
-    }
-
-    None
-}
-
-/// Returns the distance to the nearest integer. Rounding can leave a quotient on either side: 0.3 / 0.1 is below 3.
-fn distance_to_integer(number: f64) -> f64 {
-    (number - number.round()).abs()
-}
-
-fn check_text(schema: &Object, text: &str, at: &str) -> JsonValidationResult {
-    check_count(
-        schema,
-        ["minLength", "maxLength"],
-        text.chars().count(),
-        "characters",
-        at,
-    )?;
-    match schema.get("pattern").and_then(Json::as_str) {
-        Some(pattern) if !is_match(pattern, text)? => Err(Rejection::Mismatch(format!(
-            "{} does not match {pattern}",
-            path_label(at)
-        ))),
-        _ => Ok(()),
-    }
-}
-
-fn check_count(
-    schema: &Object,
-    [min, max]: [&str; 2],
-    count: usize,
-    unit: &str,
-    at: &str,
-) -> JsonValidationResult {
-    let limit = |keyword: &str| schema.get(keyword).and_then(Json::as_f64);
-    let is_too_few = limit(min).is_some_and(|min| (count as f64) < min);
-    let is_too_many = limit(max).is_some_and(|max| count as f64 > max);
-
-    if is_too_few || is_too_many {
-        return Err(Rejection::Mismatch(format!(
-            "{} has {count} {unit}",
-            path_label(at)
-        )));
-    }
-    Ok(())
-}
-
-fn check_required(names: Option<&Json>, object: &Object, at: &str) -> JsonValidationResult {
-    let mut names = names
-        .and_then(Json::as_array)
-        .into_iter()
-        .flatten()
-        .filter_map(Json::as_str);
-    match names.find(|name| !object.contains_key(*name)) {
-        None => Ok(()),
-        Some(name) => Err(Rejection::Mismatch(format!(
-            "{} is missing {name}",
-            path_label(at)
-        ))),
-    }
-}
-
-fn is_match(pattern: &str, text: &str) -> Result<bool, Rejection> {
-    let pattern = regex::Regex::new(pattern).map_err(|error| {
-        Rejection::Undecided(format!(
-            "the schema's pattern is invalid or unsupported: {error}"
-        ))
-    })?;
-    Ok(pattern.is_match(text))
-}
-
-/// Compares two values. JSON Schema has one number type, so 1 equals 1.0.
-fn json_equal(one: &Json, other: &Json) -> bool {
-    match (one, other) {
-        (Json::Number(a), Json::Number(b)) => a == b || a.as_f64() == b.as_f64(),
-        (Json::Array(a), Json::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| json_equal(a, b))
-        }
-        (Json::Object(a), Json::Object(b)) => {
-            a.len() == b.len()
-                && a.iter()
-                    .all(|(name, a)| b.get(name).is_some_and(|b| json_equal(a, b)))
-        }
-        _ => one == other,
-    }
-}
-
-fn path_label(at: &str) -> &str {
-    if at.is_empty() { "the value" } else { at }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::Schema;
-    use serde_json::{Value as Json, json};
-
-    fn accepts(schema: &Json, value: &Json) -> bool {
-        let schema = Schema::parse(&schema.to_string(), &[]).expect("the schema should parse");
-        schema.validate(value).is_ok()
-    }
-
-    #[test]
-    fn multiple_of_tolerates_rounding_in_both_directions() {
-        let schema = json!({"multipleOf": 0.1});
-
-        assert!(accepts(&schema, &json!(0.3)));
-        assert!(!accepts(&schema, &json!(0.35)));
-    }
-
-    #[test]
-    fn undecided_subschema_is_not_a_mismatch() {
-        let unsupported = json!({"unevaluatedProperties": false});
-        for schema in [
-            json!({"not": unsupported}),
-            json!({"not": {"anyOf": [unsupported, false]}}),
-            json!({"if": unsupported, "then": false}),
-            json!({"oneOf": [unsupported, true]}),
-            json!({"contains": unsupported, "minContains": 0, "maxContains": 0}),
-        ] {
-            assert!(!accepts(&schema, &json!([{}])), "{schema}");
-        }
-
-        assert!(accepts(&json!({"anyOf": [unsupported, true]}), &json!({})));
-        assert!(accepts(&json!({"not": {"type": "string"}}), &json!({})));
-    }
-}
+mod tests;

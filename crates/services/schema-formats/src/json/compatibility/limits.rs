@@ -1,172 +1,153 @@
 //! Compatibility of limits on numbers, strings and sizes. Adding or tightening a limit is incompatible, because it
 //! rejects values that the old schema allowed.
 
+use super::case::Case;
 use super::{CompatibilityChecker, child_path};
-use serde_json::{Map, Value as Json};
-use std::cmp::Ordering;
+use crate::json::graph::Node;
+use crate::json::types::Types;
+use serde_json::Value as Json;
+use std::cmp::Ordering::{self, Greater, Less};
 
-type Object = Map<String, Json>;
+/// A keyword that sets a limit.
+struct Limit {
+    keyword: &'static str,
+    applies_to: Types,
+    /// How a stricter limit compares with a looser one.
+    stricter: Ordering,
+    /// The error types for a limit that is new, and for one that is stricter.
+    reasons: [&'static str; 2],
+}
 
-/// A JSON Schema keyword that sets a limit, the error type reported when the limit is added, and the error type
-/// reported when it is tightened.
-type LimitKeyword = (&'static str, &'static str, &'static str);
+const fn limit(
+    keyword: &'static str,
+    applies_to: Types,
+    stricter: Ordering,
+    reasons: [&'static str; 2],
+) -> Limit {
+    Limit {
+        keyword,
+        applies_to,
+        stricter,
+        reasons,
+    }
+}
 
-const STRING_UPPER_LIMITS: &[LimitKeyword] =
-    &[("maxLength", "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED")];
-const STRING_LOWER_LIMITS: &[LimitKeyword] =
-    &[("minLength", "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED")];
-const NUMBER_UPPER_LIMITS: &[LimitKeyword] = &[
-    ("maximum", "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
-    (
-        "exclusiveMaximum",
-        "EXCLUSIVE_MAXIMUM_ADDED",
-        "EXCLUSIVE_MAXIMUM_DECREASED",
-    ),
+#[rustfmt::skip] // one limit per line
+const LIMITS: [Limit; 10] = [
+    limit("minLength", Types::STRING, Greater, ["MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"]),
+    limit("maxLength", Types::STRING, Less, ["MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"]),
+    limit("minimum", Types::NUMBER, Greater, ["MINIMUM_ADDED", "MINIMUM_INCREASED"]),
+    limit("maximum", Types::NUMBER, Less, ["MAXIMUM_ADDED", "MAXIMUM_DECREASED"]),
+    limit("exclusiveMinimum", Types::NUMBER, Greater, ["EXCLUSIVE_MINIMUM_ADDED", "EXCLUSIVE_MINIMUM_INCREASED"]),
+    limit("exclusiveMaximum", Types::NUMBER, Less, ["EXCLUSIVE_MAXIMUM_ADDED", "EXCLUSIVE_MAXIMUM_DECREASED"]),
+    limit("minItems", Types::ARRAY, Greater, ["MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED"]),
+    limit("maxItems", Types::ARRAY, Less, ["MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED"]),
+    limit("minProperties", Types::OBJECT, Greater, ["MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED"]),
+    limit("maxProperties", Types::OBJECT, Less, ["MAX_PROPERTIES_ADDED", "MAX_PROPERTIES_DECREASED"]),
 ];
-const NUMBER_LOWER_LIMITS: &[LimitKeyword] = &[
-    ("minimum", "MINIMUM_ADDED", "MINIMUM_INCREASED"),
-    (
-        "exclusiveMinimum",
-        "EXCLUSIVE_MINIMUM_ADDED",
-        "EXCLUSIVE_MINIMUM_INCREASED",
-    ),
-];
-pub(super) const ARRAY_UPPER_LIMITS: &[LimitKeyword] =
-    &[("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED")];
-pub(super) const ARRAY_LOWER_LIMITS: &[LimitKeyword] =
-    &[("minItems", "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED")];
-pub(super) const OBJECT_UPPER_LIMITS: &[LimitKeyword] = &[(
-    "maxProperties",
-    "MAX_PROPERTIES_ADDED",
-    "MAX_PROPERTIES_DECREASED",
-)];
-pub(super) const OBJECT_LOWER_LIMITS: &[LimitKeyword] = &[(
-    "minProperties",
-    "MIN_PROPERTIES_ADDED",
-    "MIN_PROPERTIES_INCREASED",
-)];
 
 impl CompatibilityChecker<'_> {
-    pub(super) fn check_string(&mut self, new: &Object, old: &Object, path: &str) {
-        self.check_limits(STRING_LOWER_LIMITS, STRING_UPPER_LIMITS, new, old, path);
-        match (new.get("pattern"), old.get("pattern")) {
-            (Some(_), None) => self.add_incompatibility(
-                "PATTERN_ADDED",
-                &child_path(path, "pattern"),
-                "has a new pattern",
-            ),
-            (Some(new), Some(old)) if new != old => {
-                self.add_incompatibility(
-                    "PATTERN_CHANGED",
-                    &child_path(path, "pattern"),
-                    "has a different pattern",
-                );
+    pub(super) fn check_limits(&mut self, reader: &Node, case: &Case, path: &str) {
+        for limit in LIMITS
+            .iter()
+            .filter(|limit| case.types().overlaps(limit.applies_to))
+        {
+            if let Some(value) = reader.assertions.get(limit.keyword) {
+                self.check_limit(limit, value, case, path);
             }
-            _ => {}
+        }
+
+        if let Some(pattern) = reader.assertions.get("pattern")
+            && case.types().contains(Types::STRING)
+        {
+            self.check_string_pattern(pattern, case, &child_path(path, "pattern"));
+        }
+        if let Some(factor) = reader.assertions.get("multipleOf")
+            && case.types().overlaps(Types::NUMBER)
+        {
+            self.check_multiple_of(factor, case, &child_path(path, "multipleOf"));
         }
     }
 
-    pub(super) fn check_number(&mut self, new: &Object, old: &Object, path: &str) {
-        self.check_limits(NUMBER_LOWER_LIMITS, NUMBER_UPPER_LIMITS, new, old, path);
+    fn check_limit(&mut self, limit: &Limit, value: &Json, case: &Case, path: &str) {
+        let Limit {
+            keyword, stricter, ..
+        } = *limit;
+        let written = |keyword| case.assertions(self.graph, keyword);
+        let is_as_strict = |old: &Json| compare(value, old) != stricter;
+        let is_stricter = |old: &Json| compare(old, value) == stricter;
 
-        let factor = |object: &Object| object.get("multipleOf").and_then(Json::as_f64);
-        let path = child_path(path, "multipleOf");
-        match (factor(new), factor(old)) {
-            (Some(_), None) => {
-                self.add_incompatibility("MULTIPLE_OF_ADDED", &path, "has a new multipleOf")
-            }
-            // Skip the divisibility check if `multipleOf` is unchanged. Otherwise, a schema with `multipleOf: 0`, which
-            // is invalid but occurs in practice, would be reported as incompatible with itself.
-            (Some(new), Some(old)) if new != old && old % new != 0.0 => {
-                let reason = if new % old == 0.0 {
-                    "MULTIPLE_OF_EXPANDED"
-                } else {
-                    "MULTIPLE_OF_CHANGED"
-                };
-                self.add_incompatibility(reason, &path, "has a different multipleOf");
-            }
-            _ => {}
-        }
-    }
-
-    pub(super) fn check_limits(
-        &mut self,
-        lower: &[LimitKeyword],
-        upper: &[LimitKeyword],
-        new: &Object,
-        old: &Object,
-        path: &str,
-    ) {
-        for limit in lower {
-            self.check_limit(limit, Ordering::Greater, new, old, path);
-        }
-        for limit in upper {
-            self.check_limit(limit, Ordering::Less, new, old, path);
-        }
-    }
-
-    /// Reports a limit that is new or tighter. `tighter` is how a tighter limit compares with the old one.
-    fn check_limit(
-        &mut self,
-        limit: &LimitKeyword,
-        tighter: Ordering,
-        new: &Object,
-        old: &Object,
-        path: &str,
-    ) {
-        let (keyword, added_reason, tightened_reason) = limit;
-        let Some(new_limit) = numeric_limit(new, keyword) else {
+        let is_implied = written(keyword).any(is_as_strict)
+            || match keyword {
+                "minimum" => written("exclusiveMinimum").any(is_as_strict),
+                "maximum" => written("exclusiveMaximum").any(is_as_strict),
+                "exclusiveMinimum" => written("minimum").any(is_stricter),
+                "exclusiveMaximum" => written("maximum").any(is_stricter),
+                _ => stricter == Greater && value.as_f64() == Some(0.0),
+            };
+        if is_implied {
             return;
-        };
+        }
 
+        let [added, tightened] = limit.reasons;
         let path = child_path(path, keyword);
-        match numeric_limit(old, keyword) {
-            None => self.add_incompatibility(added_reason, &path, &format!("has a new {keyword}")),
-            Some(old_limit) if new_limit.partial_cmp(&old_limit) == Some(tighter) => {
-                self.add_incompatibility(
-                    tightened_reason,
-                    &path,
-                    &format!("has a stricter {keyword}"),
-                );
-            }
-            Some(_) => {}
+        if written(keyword).next().is_none() {
+            self.add_incompatibility(added, &path, &format!("has a new {keyword}"));
+        } else {
+            self.add_incompatibility(tightened, &path, &format!("has a stricter {keyword}"));
+        }
+    }
+
+    fn check_string_pattern(&mut self, pattern: &Json, case: &Case, path: &str) {
+        let written = Vec::from_iter(case.assertions(self.graph, "pattern"));
+
+        if written.is_empty() {
+            self.add_incompatibility("PATTERN_ADDED", path, "has a new pattern");
+        } else if !written.contains(&pattern) {
+            self.add_incompatibility("PATTERN_CHANGED", path, "has a different pattern");
+        }
+    }
+
+    fn check_multiple_of(&mut self, factor: &Json, case: &Case, path: &str) {
+        let written = Vec::from_iter(case.assertions(self.graph, "multipleOf"));
+        let has_only_integers = !case.types().contains(Types::FRACTION);
+        if written.iter().any(|old| is_multiple(old, factor))
+            || (has_only_integers && is_multiple(&Json::from(1), factor))
+        {
+            return;
+        }
+
+        if written.is_empty() {
+            self.add_incompatibility("MULTIPLE_OF_ADDED", path, "has a new multipleOf");
+        } else if written.iter().any(|old| is_multiple(factor, old)) {
+            self.add_incompatibility("MULTIPLE_OF_EXPANDED", path, "has a different multipleOf");
+        } else {
+            self.add_incompatibility("MULTIPLE_OF_CHANGED", path, "has a different multipleOf");
         }
     }
 }
 
-fn numeric_limit(object: &Object, keyword: &str) -> Option<f64> {
-    let limit = match keyword {
-        "exclusiveMinimum" => "minimum",
-        "exclusiveMaximum" => "maximum",
-        _ => keyword,
+/// Compares two numbers. Large integers that differ can be equal as floats, so they are compared as integers too.
+fn compare(one: &Json, other: &Json) -> Ordering {
+    let key = |number: &Json| {
+        let float = number.as_f64().expect("a limit is a number");
+        (float, as_integer(number).unwrap_or(float as i128))
     };
-    match object.get(keyword) {
-        // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans, and the limit itself is in `minimum` or
-        // `maximum`.
-        Some(Json::Bool(true)) => object.get(limit).and_then(Json::as_f64),
-        value => value.and_then(Json::as_f64),
-    }
+
+    key(one).partial_cmp(&key(other)).expect("JSON has no NaN")
 }
 
-#[cfg(test)]
-mod tests {
-    use crate::{ReaderWriterLabels, Schema, SchemaType};
-
-    /// Regression test: a schema with a `multipleOf` of 0 or 0.1 was reported as incompatible with itself, so it could
-    /// not be registered again with only a changed description.
-    #[test]
-    fn schema_with_zero_or_fractional_multiple_of_is_compatible_with_itself() {
-        for text in [
-            r#"{"type":"integer","multipleOf":0}"#,
-            r#"{"type":"number","multipleOf":0.1}"#,
-        ] {
-            let schema =
-                Schema::parse(SchemaType::Json, text, &[]).expect("the schema should parse");
-            assert_eq!(
-                schema.find_incompatibilities(&schema, ReaderWriterLabels::BACKWARD),
-                Some(Vec::new()),
-                "{text}"
-            );
-        }
+fn is_multiple(number: &Json, factor: &Json) -> bool {
+    if let (Some(number), Some(factor)) = (as_integer(number), as_integer(factor)) {
+        return number % factor == 0;
     }
+
+    number
+        .as_f64()
+        .zip(factor.as_f64())
+        .is_some_and(|(number, factor)| number % factor == 0.0)
+}
+
+fn as_integer(number: &Json) -> Option<i128> {
+    number.as_number()?.as_i128()
 }

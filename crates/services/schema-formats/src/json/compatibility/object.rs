@@ -1,232 +1,418 @@
 //! Object compatibility. A content model is open if undeclared properties are allowed, closed if they are not, and
 //! partially open if they must match a schema.
 
-use super::limits::{OBJECT_LOWER_LIMITS, OBJECT_UPPER_LIMITS};
-use super::{CompatibilityChecker, SchemaShape, Subschema, TypedSchema, child_path};
+use super::case::Case;
+use super::evaluated::{Conditional, Evaluated};
+use super::{CompatibilityChecker, child_path, nested_path};
 use crate::incompatibility::ReaderWriterLabels;
-use serde_json::{Map, Value as Json};
+use crate::json::graph::{Node, NodeId, text_size};
+use crate::json::types::Types;
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
 
-type Object = Map<String, Json>;
+/// The subschemas of a case, as far as they constrain the values of properties.
+pub(super) struct WrittenObject<'a>(Vec<WrittenPart<'a>>);
 
-/// The values that an object allows for an undeclared property, or an array for an undeclared item.
-pub(super) enum ContentModel<'a> {
-    Open,
-    Closed,
-    PartiallyOpen(Vec<Subschema<'a>>),
+struct WrittenPart<'a> {
+    node: &'a Node,
+    /// The subschema of `unevaluatedProperties` and the properties that it may spare, if it applies to any.
+    unevaluated: Option<(NodeId, Evaluated<'a>)>,
 }
 
-impl<'a> ContentModel<'a> {
-    /// Returns the content model that the value of `additionalProperties` or `additionalItems` defines.
-    pub(super) fn of_additional(additional: Option<Subschema<'a>>) -> ContentModel<'a> {
-        let Some(subschema) = additional else {
-            return ContentModel::Open;
+impl<'a> WrittenObject<'a> {
+    fn declares(&self, name: &str) -> bool {
+        self.0
+            .iter()
+            .any(|part| part.node.named("properties").contains_key(name))
+    }
+
+    /// Returns the names that get another treatment than undeclared ones.
+    fn names(&self) -> BTreeSet<&'a str> {
+        let mut names = BTreeSet::new();
+
+        for part in &self.0 {
+            names.extend(part.node.named("properties").keys().map(String::as_str));
+            if let Some((_, evaluated)) = &part.unevaluated {
+                names.extend(&evaluated.names);
+            }
+        }
+        names
+    }
+}
+
+impl WrittenPart<'_> {
+    /// Returns subschemas of which one applies to each undeclared property that matches none of the patterns `ignored`.
+    /// Returns `None` if such a property may have any value.
+    fn undeclared(&self, ignored: &BTreeSet<&str>) -> Option<Vec<NodeId>> {
+        let patterns = self.node.named("patternProperties");
+
+        let rest = match &self.unevaluated {
+            None => self.node.one("additionalProperties")?,
+            Some((id, evaluated)) => {
+                let is_known =
+                    |pattern: &&str| ignored.contains(pattern) || patterns.contains_key(*pattern);
+                evaluated.patterns.iter().all(is_known).then_some(*id)?
+            }
         };
 
-        match subschema.json {
-            Json::Bool(true) => ContentModel::Open,
-            Json::Bool(false) => ContentModel::Closed,
-            _ => ContentModel::PartiallyOpen(vec![subschema]),
-        }
+        let matched = patterns
+            .iter()
+            .filter(|(pattern, _)| !ignored.contains(pattern.as_str()));
+        Some(matched.map(|(_, id)| *id).chain([rest]).collect())
     }
 }
 
 impl<'a> CompatibilityChecker<'a> {
-    /// Checks that the object schema `new` accepts every object that `old` allows.
-    pub(super) fn check_object(
-        &mut self,
-        new: &TypedSchema<'a>,
-        old: &TypedSchema<'a>,
-        path: &str,
-    ) {
-        self.check_limits(
-            OBJECT_LOWER_LIMITS,
-            OBJECT_UPPER_LIMITS,
-            new.keywords,
-            old.keywords,
-            path,
-        );
-        self.check_required(new.keywords, old.keywords, path);
-        self.check_dependencies(new, old, path);
+    /// Checks that `reader` accepts every value of `case`, which has only objects.
+    pub(super) fn check_object(&mut self, reader: NodeId, case: &Case, path: &str) {
+        let node = self.graph.node(reader);
+        let written = self.written_object(case, &BTreeSet::new());
 
-        self.check_additional_keyword(
-            new.keyword("additionalProperties"),
-            old.keyword("additionalProperties"),
-            [
-                "ADDITIONAL_PROPERTIES_REMOVED",
-                "ADDITIONAL_PROPERTIES_NARROWED",
-            ],
-            &child_path(path, "additionalProperties"),
-        );
+        self.check_required(node, case, &written, path);
+        self.check_dependencies(node, case, &written, path);
+        self.check_property_names(node, case, path);
 
-        self.check_properties(new, old, path);
+        self.check_properties(node, &written, path);
+        for (pattern, id) in node.named("patternProperties") {
+            self.check_pattern(pattern, *id, &written, path);
+        }
+
+        if let Some(id) = node.one("additionalProperties") {
+            let declared = Evaluated {
+                names: node
+                    .named("properties")
+                    .keys()
+                    .map(String::as_str)
+                    .collect(),
+                patterns: node
+                    .named("patternProperties")
+                    .keys()
+                    .map(String::as_str)
+                    .collect(),
+                ..Evaluated::default()
+            };
+            self.check_other_properties("additionalProperties", id, &declared, &written, path);
+        } else if let Some(id) = node.one("unevaluatedProperties") {
+            let evaluated = self.always_evaluated(reader);
+            if !evaluated.has_all_names {
+                // What a conditional subschema of both schemas evaluates is spared by both.
+                let written = self.written_object(case, &evaluated.skipped);
+                self.check_other_properties(
+                    "unevaluatedProperties",
+                    id,
+                    &evaluated,
+                    &written,
+                    path,
+                );
+            }
+        }
     }
 
-    /// Checks each property that either schema declares.
-    fn check_properties(&mut self, new: &TypedSchema<'a>, old: &TypedSchema<'a>, path: &str) {
-        for (name, reader) in keyword_entries(new.keywords, "properties") {
+    /// Describes the properties of `case` that none of the conditional subschemas in `skipped` evaluates.
+    pub(super) fn written_object(
+        &mut self,
+        case: &Case,
+        skipped: &BTreeSet<Conditional<'a>>,
+    ) -> WrittenObject<'a> {
+        let mut parts = Vec::new();
+
+        for id in case.ids() {
+            let node = self.graph.node(id);
+            let unevaluated = node
+                .one("unevaluatedProperties")
+                .map(|rest| (rest, self.possibly_evaluated(id, skipped)))
+                .filter(|(_, evaluated)| !evaluated.has_all_names);
+            parts.push(WrittenPart { node, unevaluated });
+        }
+
+        WrittenObject(parts)
+    }
+
+    /// Returns the values that the property `name` may have.
+    pub(super) fn written_property(&mut self, written: &WrittenObject<'a>, name: &str) -> Case {
+        self.spend(written.0.len() as u64);
+        let mut ids = Vec::new();
+
+        for WrittenPart { node, unevaluated } in &written.0 {
+            let declared = node.named("properties").get(name);
+            let mut is_additional = declared.is_none();
+            ids.extend(declared);
+
+            for (pattern, id) in node.named("patternProperties") {
+                let is_match = self.is_match(pattern, name);
+                is_additional &= is_match == Some(false);
+                if is_match == Some(true) {
+                    ids.push(*id);
+                }
+            }
+            if is_additional {
+                ids.extend(node.one("additionalProperties"));
+            }
+
+            if let Some((id, evaluated)) = unevaluated
+                && !evaluated.names.contains(name)
+                && evaluated
+                    .patterns
+                    .iter()
+                    .all(|pattern| self.is_match(pattern, name) == Some(false))
+            {
+                ids.push(*id);
+            }
+        }
+
+        Case::of(self.graph, ids)
+    }
+
+    fn is_match(&mut self, pattern: &str, name: &str) -> Option<bool> {
+        if !self.spend(1 + text_size(name)) {
+            return None;
+        }
+
+        self.patterns.is_match(pattern, name)
+    }
+
+    fn check_properties(&mut self, reader: &Node, written: &WrittenObject<'a>, path: &str) {
+        for (name, id) in reader.named("properties") {
             let path = nested_path(path, "properties", name);
-            match keyword_entry(old.keywords, "properties", name) {
-                Some(writer) => {
-                    self.compare_subschemas(new.child(reader), old.child(writer), &path)
-                }
-                None => {
-                    self.check_added_property(name, new.child(reader), new.keywords, old, &path)
-                }
-            }
-        }
+            let values = self.written_property(written, name);
 
-        for (name, writer) in keyword_entries(old.keywords, "properties") {
-            if keyword_entry(new.keywords, "properties", name).is_none() {
-                let path = nested_path(path, "properties", name);
-                self.check_removed_property(name, old.child(writer), new, &path);
+            // Old data may already have a property of this name, with any value.
+            let is_added_to_open_model = values.is_unconstrained() && !written.declares(name);
+            if !is_added_to_open_model {
+                self.check(*id, &values, &path);
+            } else if !self.holds(*id, &values) {
+                self.report_added_to_open_model(&path);
             }
-        }
-    }
-
-    /// Checks a property that only the reader declares.
-    fn check_added_property(
-        &mut self,
-        name: &str,
-        property: Subschema<'a>,
-        new: &Object,
-        old: &TypedSchema<'a>,
-        path: &str,
-    ) {
-        // Old data may already have a property of this name, with any value that the old schema allows for
-        // undeclared properties.
-        match content_model(old, name) {
-            ContentModel::Open => {
-                let restricts_values = !matches!(self.reader.shape(property), SchemaShape::Any);
-                if restricts_values {
-                    self.report_added_to_open_model(path);
-                }
-            }
-            ContentModel::PartiallyOpen(schemas) => {
-                for written in schemas {
-                    self.compare_subschemas(property, written, path);
-                }
-            }
-            ContentModel::Closed => {}
-        }
-
-        if is_required(new, name) && !has_default(property.json) {
-            self.add_incompatibility(
-                "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
-                path,
-                "has a new required property",
-            );
         }
     }
 
     fn report_added_to_open_model(&mut self, path: &str) {
-        let ReaderWriterLabels { reader, writer } = self.role_labels;
-        let description = format!(
-            "The {reader} schema has an open content model and has a property or item at path \
-             '{path}' which is missing in the {writer} schema"
-        );
-        self.add_described(
-            "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL",
-            path,
-            description,
-        );
+        let reason = "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL";
+
+        self.add_described(reason, path, |ReaderWriterLabels { reader, writer }| {
+            format!(
+                "The {reader} schema has an open content model and has a property or item at path \
+                 '{path}' which is missing in the {writer} schema"
+            )
+        });
     }
 
-    /// Checks a property that only the writer declares.
-    fn check_removed_property(
+    /// Checks the subschema `id` for the properties that match `pattern`.
+    fn check_pattern(
         &mut self,
-        name: &str,
-        property: Subschema<'a>,
-        new: &TypedSchema<'a>,
+        pattern: &str,
+        id: NodeId,
+        written: &WrittenObject<'a>,
         path: &str,
     ) {
-        match content_model(new, name) {
-            ContentModel::Open => {}
-            ContentModel::Closed => {
-                let allows_values = !matches!(self.writer.shape(property), SchemaShape::Never);
-                if allows_values {
-                    self.add_incompatibility(
-                        "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
-                        path,
-                        "has a closed content model and lacks the property",
-                    );
-                }
-            }
+        let path = nested_path(path, "patternProperties", pattern);
 
-            ContentModel::PartiallyOpen(schemas) => {
-                for allowed in schemas {
-                    self.compare_subschemas(allowed, property, path);
-                }
+        let same_pattern = written
+            .0
+            .iter()
+            .filter_map(|part| part.node.named("patternProperties").get(pattern));
+        let values = Case::of(self.graph, same_pattern.copied());
+        if !values.is_unconstrained() {
+            return self.check(id, &values, &path);
+        }
+
+        for name in self.written_names(written) {
+            if self.is_match(pattern, name) != Some(false) {
+                let values = self.written_property(written, name);
+                self.check(id, &values, &path);
             }
+        }
+        if !self.holds_for_undeclared(id, &BTreeSet::new(), written) {
+            self.add_incompatibility(
+                "ADDITIONAL_PROPERTIES_NARROWED",
+                &path,
+                "has a narrower content model",
+            );
         }
     }
 
-    /// Reports each property that only the reader requires and that has no default.
-    fn check_required(&mut self, new: &Object, old: &Object, path: &str) {
-        let Some(Json::Array(names)) = new.get("required") else {
-            return;
-        };
+    /// Checks the subschema `id` of `keyword`, which applies to all properties except those that are `spared`.
+    fn check_other_properties(
+        &mut self,
+        keyword: &str,
+        id: NodeId,
+        spared: &Evaluated<'a>,
+        written: &WrittenObject<'a>,
+        path: &str,
+    ) {
+        let is_closed = self.graph.node(id).is_false();
 
-        for name in names.iter().filter_map(Json::as_str) {
-            if is_required(old, name) {
+        for name in self.written_names(written).difference(&spared.names) {
+            if spared
+                .patterns
+                .iter()
+                .any(|pattern| self.is_match(pattern, name) == Some(true))
+            {
                 continue;
             }
 
-            if let Some(property) = keyword_entry(new, "properties", name) {
-                // Do not report a required property that is new in this schema, because the check for added properties
-                // already reports it.
-                let is_added = keyword_entry(old, "properties", name).is_none();
-                if is_added || has_default(property) {
-                    continue;
-                }
+            let path = nested_path(path, "properties", name);
+            let values = self.written_property(written, name);
+            if !is_closed {
+                self.check(id, &values, &path);
+            } else if !self.holds(id, &values) {
+                let detail =
+                    format!("has a closed content model ({keyword}) and lacks the property");
+                self.add_incompatibility(
+                    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+                    &path,
+                    &detail,
+                );
+            }
+        }
+
+        if self.holds_for_undeclared(id, &spared.patterns, written) {
+            return;
+        }
+        let path = child_path(path, keyword);
+        if is_closed {
+            self.add_incompatibility(
+                "ADDITIONAL_PROPERTIES_REMOVED",
+                &path,
+                "has a closed content model",
+            );
+        } else {
+            self.add_incompatibility(
+                "ADDITIONAL_PROPERTIES_NARROWED",
+                &path,
+                "has a narrower content model",
+            );
+        }
+    }
+
+    fn written_names(&mut self, written: &WrittenObject<'a>) -> BTreeSet<&'a str> {
+        if self.steps_left == 0 {
+            return BTreeSet::new();
+        }
+
+        let names = written.names();
+        self.spend(names.len() as u64);
+        names
+    }
+
+    /// Returns whether `id` accepts every undeclared property that matches none of the patterns `ignored`.
+    fn holds_for_undeclared(
+        &mut self,
+        id: NodeId,
+        ignored: &BTreeSet<&str>,
+        written: &WrittenObject<'a>,
+    ) -> bool {
+        let graph = self.graph;
+        let mut bounds = written.0.iter().filter_map(|part| part.undeclared(ignored));
+
+        bounds.any(|alternatives| {
+            alternatives
+                .into_iter()
+                .all(|one| self.holds(id, &Case::of(graph, [one])))
+        }) || self.holds(id, &Case::of(graph, []))
+    }
+
+    /// Reports each property that only the reader requires and that has no default.
+    fn check_required(
+        &mut self,
+        reader: &Node,
+        case: &Case,
+        written: &WrittenObject<'a>,
+        path: &str,
+    ) {
+        for name in &reader.required {
+            self.spend(case.size());
+            if case.requires(self.graph, name)
+                || (self.fills_defaults && reader.defaulted.contains(name))
+            {
+                continue;
             }
 
+            let is_added = reader.named("properties").contains_key(name) && !written.declares(name);
+            let (reason, keyword) = if is_added {
+                (
+                    "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL",
+                    "properties",
+                )
+            } else {
+                ("REQUIRED_ATTRIBUTE_ADDED", "required")
+            };
             self.add_incompatibility(
-                "REQUIRED_ATTRIBUTE_ADDED",
-                &nested_path(path, "required", name),
+                reason,
+                &nested_path(path, keyword, name),
                 "has a new required property",
             );
         }
     }
 
-    /// Checks `dependencies` and the keywords that replaced it in draft 2019-09.
-    fn check_dependencies(&mut self, new: &TypedSchema<'a>, old: &TypedSchema<'a>, path: &str) {
-        for keyword in ["dependencies", "dependentRequired", "dependentSchemas"] {
-            for (name, reader) in keyword_entries(new.keywords, keyword) {
-                let path = nested_path(path, keyword, name);
+    /// Checks `dependentRequired` and `dependentSchemas`, which do not apply if the writer cannot have the property.
+    fn check_dependencies(
+        &mut self,
+        reader: &Node,
+        case: &Case,
+        written: &WrittenObject<'a>,
+        path: &str,
+    ) {
+        let graph = self.graph;
 
-                match keyword_entry(old.keywords, keyword, name) {
-                    None => self.report_added_dependency(reader, &path),
-                    Some(writer) if reader.is_array() || writer.is_array() => {
-                        self.check_dependency_array(reader, writer, &path)
-                    }
-                    Some(writer) => {
-                        self.compare_subschemas(new.child(reader), old.child(writer), &path)
-                    }
-                }
+        let lists = reader
+            .assertions
+            .get("dependentRequired")
+            .and_then(Json::as_object);
+        for (name, needed) in lists.into_iter().flatten() {
+            if !self.written_property(written, name).is_empty() {
+                self.check_dependency_array(
+                    name,
+                    needed,
+                    case,
+                    &nested_path(path, "dependentRequired", name),
+                );
+            }
+        }
+
+        for (name, id) in reader.named("dependentSchemas") {
+            if self.written_property(written, name).is_empty() {
+                continue;
+            }
+
+            let path = nested_path(path, "dependentSchemas", name);
+            let earlier = Vec::from_iter(
+                case.nodes(graph)
+                    .filter_map(|node| node.named("dependentSchemas").get(name)),
+            );
+            if !earlier.is_empty() {
+                self.check(*id, &case.and(graph, earlier.into_iter().copied()), &path);
+            } else if !self.holds(*id, case) {
+                self.add_incompatibility("DEPENDENCY_SCHEMA_ADDED", &path, "has a new dependency");
             }
         }
     }
 
-    fn report_added_dependency(&mut self, dependency: &Json, path: &str) {
-        let reason = if dependency.is_array() {
-            "DEPENDENCY_ARRAY_ADDED"
+    fn check_dependency_array(&mut self, name: &str, needed: &Json, case: &Case, path: &str) {
+        let graph = self.graph;
+        let lists = case
+            .assertions(graph, "dependentRequired")
+            .filter_map(|lists| lists[name].as_array());
+        let earlier: BTreeSet<&str> = lists.flatten().filter_map(Json::as_str).collect();
+
+        let needed = Vec::from_iter(
+            needed
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Json::as_str),
+        );
+        self.spend((earlier.len() + needed.len()) as u64);
+        if needed
+            .iter()
+            .all(|other| *other == name || earlier.contains(other) || case.requires(graph, other))
+        {
+            return;
+        }
+
+        if earlier.is_empty() {
+            self.add_incompatibility("DEPENDENCY_ARRAY_ADDED", path, "has a new dependency");
         } else {
-            "DEPENDENCY_SCHEMA_ADDED"
-        };
-        self.add_incompatibility(reason, path, "has a new dependency");
-    }
-
-    /// Compares two dependencies of which at least one is an array of property names.
-    fn check_dependency_array(&mut self, new: &Json, old: &Json, path: &str) {
-        let (Json::Array(new), Json::Array(old)) = (new, old) else {
-            return self.add_incompatibility(
-                "DEPENDENCY_ARRAY_CHANGED",
-                path,
-                "has a different dependency",
-            );
-        };
-
-        if !new.iter().all(|name| old.contains(name)) {
             self.add_incompatibility(
                 "DEPENDENCY_ARRAY_EXTENDED",
                 path,
@@ -235,80 +421,15 @@ impl<'a> CompatibilityChecker<'a> {
         }
     }
 
-    /// Checks the compatibility of `additionalProperties` or `additionalItems`. If the keyword is missing or `true`,
-    /// any additional property or item is allowed.
-    pub(super) fn check_additional_keyword(
-        &mut self,
-        new: Option<Subschema<'a>>,
-        old: Option<Subschema<'a>>,
-        [removed, narrowed]: [&'static str; 2],
-        path: &str,
-    ) {
-        let allow_any = Json::Bool(true);
-        let new_json = new.map_or(&allow_any, |new| new.json);
-        let old_json = old.map_or(&allow_any, |old| old.json);
+    fn check_property_names(&mut self, reader: &Node, case: &Case, path: &str) {
+        let Some(id) = reader.one("propertyNames") else {
+            return;
+        };
 
-        match (new_json, old_json) {
-            (Json::Bool(true), _) | (_, Json::Bool(false)) => {}
-            (Json::Bool(false), _) => {
-                self.add_incompatibility(removed, path, "has a closed content model")
-            }
-            (_, Json::Bool(true)) => {
-                self.add_incompatibility(narrowed, path, "has a narrower content model")
-            }
-            (_, _) => {
-                if let (Some(new), Some(old)) = (new, old) {
-                    self.compare_subschemas(new, old, path);
-                }
-            }
-        }
+        let earlier = case
+            .nodes(self.graph)
+            .filter_map(|node| node.one("propertyNames"));
+        let names = Case::of(self.graph, earlier).of_types(Types::STRING);
+        self.check(id, &names, &child_path(path, "propertyNames"));
     }
-}
-
-/// Returns what an object schema allows for the property `name`, which it does not declare.
-fn content_model<'a>(schema: &TypedSchema<'a>, name: &str) -> ContentModel<'a> {
-    let mut matched = Vec::new();
-    for (pattern, json) in keyword_entries(schema.keywords, "patternProperties") {
-        if let Ok(pattern) = regex::Regex::new(pattern)
-            && pattern.is_match(name)
-        {
-            matched.push(schema.child(json));
-        }
-    }
-    if !matched.is_empty() {
-        return ContentModel::PartiallyOpen(matched);
-    }
-
-    ContentModel::of_additional(schema.keyword("additionalProperties"))
-}
-
-/// Returns the entries of a keyword whose value is an object, such as `properties`.
-fn keyword_entries<'a>(
-    object: &'a Object,
-    keyword: &str,
-) -> impl Iterator<Item = (&'a String, &'a Json)> {
-    object
-        .get(keyword)
-        .and_then(Json::as_object)
-        .into_iter()
-        .flatten()
-}
-
-fn keyword_entry<'a>(object: &'a Object, keyword: &str, name: &str) -> Option<&'a Json> {
-    object.get(keyword)?.get(name)
-}
-
-fn nested_path(path: &str, keyword: &str, name: &str) -> String {
-    child_path(&child_path(path, keyword), name)
-}
-
-fn is_required(object: &Object, name: &str) -> bool {
-    object
-        .get("required")
-        .and_then(Json::as_array)
-        .is_some_and(|names| names.iter().any(|known| known == name))
-}
-
-fn has_default(property: &Json) -> bool {
-    property.get("default").is_some()
 }
