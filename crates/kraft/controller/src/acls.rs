@@ -2,6 +2,7 @@
 
 use crate::{Controller, ControllerResult, VersionedRecord, error_fields};
 use authorizer::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
+use metadata::AclRecords;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -11,7 +12,7 @@ use protocol::messages::delete_acls_response::{
 };
 use protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode, Uuid};
 
 /// Maximum number of ACLs that one request may create or delete. All of them go into one batch of the metadata log.
@@ -24,12 +25,12 @@ impl Controller {
         &mut self,
         request: &CreateAclsRequest<'_>,
     ) -> ControllerResult<CreateAclsResponse<'static>> {
-        let mut existing: BTreeSet<Acl> = self.acls().into_values().collect();
+        let mut created = BTreeSet::new();
         let mut records = Vec::new();
         let mut response = CreateAclsResponse::default();
 
         for creation in &request.creations {
-            let outcome = self.create_acl(creation, &mut existing, &mut records);
+            let outcome = self.create_acl(creation, &mut created, &mut records);
 
             let (error_code, error_message) = error_fields(outcome);
             response.results.push(AclCreationResult {
@@ -42,15 +43,23 @@ impl Controller {
         ControllerResult { records, response }
     }
 
-    /// Adds one ACL to `existing` and its record to `records`, unless the ACL exists.
+    /// Adds one ACL to `created` and its record to `records`, unless the ACL exists.
     fn create_acl(
         &mut self,
         creation: &AclCreation<'_>,
-        existing: &mut BTreeSet<Acl>,
+        created: &mut BTreeSet<Acl>,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
         let acl = self.new_acl(creation)?;
-        if existing.contains(&acl) {
+        let similar = self
+            .image
+            .acl_records()
+            .candidates(Some(&[&acl.name]), Some(&acl.principal));
+        let is_stored = similar
+            .into_iter()
+            .filter_map(stored_acl)
+            .any(|stored| stored == acl);
+        if is_stored || created.contains(&acl) {
             return Ok(());
         }
         if records.len() >= MAX_ACLS_PER_REQUEST {
@@ -59,7 +68,7 @@ impl Controller {
 
         let id = self.random_uuid();
         records.push((acl_record(id, &acl).into(), 0));
-        existing.insert(acl);
+        created.insert(acl);
         Ok(())
     }
 
@@ -69,12 +78,12 @@ impl Controller {
         &self,
         request: &DeleteAclsRequest<'_>,
     ) -> ControllerResult<DeleteAclsResponse<'static>> {
-        let existing = self.acls();
+        let existing = self.image.acl_records();
         let mut removed_ids = BTreeSet::new();
         let mut response = DeleteAclsResponse::default();
 
         for filter in &request.filters {
-            let result = match remove_matching_acls(filter, &existing, &mut removed_ids) {
+            let result = match remove_matching_acls(filter, existing, &mut removed_ids) {
                 Ok(matching_acls) => DeleteAclsFilterResult {
                     matching_acls,
                     ..DeleteAclsFilterResult::default()
@@ -90,31 +99,6 @@ impl Controller {
 
         let records = removed_ids.into_iter().map(removal_record).collect();
         ControllerResult { records, response }
-    }
-
-    /// Returns the stored ACLs by ID, except for those with an unknown code.
-    fn acls(&self) -> BTreeMap<Uuid, Acl> {
-        let mut acls = BTreeMap::new();
-
-        for record in self.image.acls() {
-            let codes = [
-                record.resource_type,
-                record.pattern_type,
-                record.operation,
-                record.permission_type,
-            ];
-            let acl = Acl::from_codes(
-                codes,
-                &record.resource_name,
-                &record.principal,
-                &record.host,
-            );
-            if let Some(acl) = acl {
-                acls.insert(record.id, acl);
-            }
-        }
-
-        acls
     }
 
     /// Parses and validates a requested ACL.
@@ -150,12 +134,15 @@ impl Controller {
 /// would exceed its limit.
 fn remove_matching_acls(
     requested: &DeleteAclsFilter<'_>,
-    existing: &BTreeMap<Uuid, Acl>,
+    existing: &AclRecords,
     removed_ids: &mut BTreeSet<Uuid>,
 ) -> Result<Vec<DeleteAclsMatchingAcl<'static>>, ApiError> {
     let filter = parse_acl_filter(requested)?;
-    let matches: Vec<_> = existing
-        .iter()
+    let names = filter.possible_names();
+    let matches: Vec<(Uuid, Acl)> = existing
+        .candidates(names.as_deref(), filter.principal.as_deref())
+        .into_iter()
+        .filter_map(|record| Some((record.id, stored_acl(record)?)))
         .filter(|(_, acl)| filter.matches(acl))
         .collect();
 
@@ -166,10 +153,26 @@ fn remove_matching_acls(
 
     let mut matching_acls = Vec::new();
     for (id, acl) in matches {
-        removed_ids.insert(*id);
-        matching_acls.push(matching_acl(acl));
+        removed_ids.insert(id);
+        matching_acls.push(matching_acl(&acl));
     }
     Ok(matching_acls)
+}
+
+/// Returns the ACL of a record, unless it has an unknown code.
+fn stored_acl(record: &AccessControlEntryRecord<'_>) -> Option<Acl> {
+    let codes = [
+        record.resource_type,
+        record.pattern_type,
+        record.operation,
+        record.permission_type,
+    ];
+    Acl::from_codes(
+        codes,
+        &record.resource_name,
+        &record.principal,
+        &record.host,
+    )
 }
 
 /// Returns the error for the first field of an ACL that has an invalid value. For example, ANY and MATCH are valid only

@@ -1,9 +1,11 @@
 //! The metadata image, and how each record changes it.
 
+pub(crate) mod acls;
 pub(crate) mod changes;
 pub(crate) mod resource_configs;
 
 use crate::features::{METADATA_VERSION, MetadataVersion};
+use crate::image::acls::AclRecords;
 use crate::image::changes::MetadataChanges;
 use crate::is_thalweg_incarnation;
 use crate::topics::{PartitionRegistration, TopicImage, Topics};
@@ -124,7 +126,7 @@ pub struct MetadataImage {
     pub(crate) quotas: OrdMap<QuotaEntity, OrdMap<String, u64>>,
     /// The first producer ID not yet allocated to a broker.
     pub(crate) producer_ids: Option<i64>,
-    pub(crate) acls: OrdMap<Uuid, Arc<AccessControlEntryRecord<'static>>>,
+    pub(crate) acls: AclRecords,
     pub(crate) scram: OrdMap<(i8, String), Arc<UserScramCredentialRecord<'static>>>,
     pub(crate) tokens: OrdMap<String, Arc<DelegationTokenRecord<'static>>>,
     /// Records of an open metadata transaction (KIP-868). They are applied when it ends.
@@ -146,7 +148,7 @@ impl Default for MetadataImage {
             configs: OrdMap::new(),
             quotas: OrdMap::new(),
             producer_ids: None,
-            acls: OrdMap::new(),
+            acls: AclRecords::default(),
             scram: OrdMap::new(),
             tokens: OrdMap::new(),
             transaction: None,
@@ -287,17 +289,30 @@ impl MetadataImage {
     /// Returns the ACL with this ID.
     #[must_use]
     pub fn acl(&self, id: Uuid) -> Option<&AccessControlEntryRecord<'static>> {
-        self.acls.get(&id).map(Arc::as_ref)
+        self.acls.get(id)
     }
 
     /// Returns all ACLs, sorted by ID.
     pub fn acls(&self) -> impl Iterator<Item = &AccessControlEntryRecord<'static>> {
-        self.acls.values().map(Arc::as_ref)
+        self.acls.iter()
+    }
+
+    /// Returns the ACLs, for searches and comparisons.
+    #[must_use]
+    pub fn acl_records(&self) -> &AclRecords {
+        &self.acls
     }
 
     /// Returns the entities that have quotas.
     pub fn quota_entities(&self) -> impl Iterator<Item = &QuotaEntity> {
         self.quotas.keys()
+    }
+
+    /// Returns the entities with quotas whose first part, in alphabetical order, has the type `kind`.
+    pub fn quota_entities_of<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a QuotaEntity> {
+        let first: QuotaEntity = vec![(kind.to_owned(), None)];
+        let entities = self.quotas.range(first..).map(|(entity, _)| entity);
+        entities.take_while(move |entity| entity[0].0 == kind)
     }
 
     /// Returns an entity's quotas, sorted by name.
@@ -327,9 +342,17 @@ impl MetadataImage {
     /// Returns whether a user has a SCRAM credential for any mechanism.
     #[must_use]
     pub fn has_scram_user(&self, user: &str) -> bool {
+        self.scram_credentials_of(user).next().is_some()
+    }
+
+    /// Returns a user's SCRAM credentials, sorted by mechanism.
+    pub fn scram_credentials_of(
+        &self,
+        user: &str,
+    ) -> impl Iterator<Item = &UserScramCredentialRecord<'static>> {
         [1, 2]
             .into_iter()
-            .any(|mechanism| self.scram_credential(mechanism, user).is_some())
+            .filter_map(move |mechanism| self.scram_credential(mechanism, user))
     }
 
     /// Returns all SCRAM credentials.
@@ -456,12 +479,11 @@ impl MetadataImage {
 
             MetadataRecord::AccessControlEntry(record) => {
                 changes.acls = true;
-                self.acls
-                    .insert(record.id, Arc::new(record.clone().into_owned()));
+                self.acls.insert(record.clone().into_owned());
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
                 changes.acls = true;
-                self.acls.remove(&record.id);
+                self.acls.remove(record.id);
             }
 
             MetadataRecord::UserScramCredential(record) => {

@@ -22,6 +22,7 @@ pub use features::{
     ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
     SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,
 };
+pub use image::acls::{AclChange, AclRecords};
 pub use image::changes::MetadataChanges;
 pub use image::resource_configs::ResourceConfigs;
 pub use image::{

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use types::ConfigError;
+use types::{ConfigError, Uuid};
 
 /// The principals in `super.users`, which are allowed every operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,8 +108,8 @@ pub struct AuthorizationResult<'a> {
 /// For each topic whose records are derived from other topics, the names of those topics.
 pub type TopicOrigins = BTreeMap<String, Vec<String>>;
 
-/// An immutable set of the cluster's ACLs, plus the node's authorizer configs. A change to the ACLs creates a new
-/// authorizer.
+/// The cluster's ACLs, plus the node's authorizer configs. Clones share their ACLs until one of them is changed, which
+/// then copies them all.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     super_users: Arc<SuperUsers>,
@@ -122,18 +122,38 @@ impl Authorizer {
     /// Creates an authorizer. `allow_if_no_acl` is `allow.everyone.if.no.acl.found`.
     #[must_use]
     pub fn new(super_users: Arc<SuperUsers>, allow_if_no_acl: bool, acls: &[Arc<Acl>]) -> Self {
-        let mut index_by_type = BTreeMap::new();
-        for &resource_type in ResourceType::ALL {
-            let acls_of_type = acls.iter().filter(|acl| acl.resource_type == resource_type);
-            index_by_type.insert(resource_type, AclIndex::from_acls(acls_of_type));
-        }
-
-        Self {
+        let empty_indexes = ResourceType::ALL
+            .iter()
+            .map(|kind| (*kind, AclIndex::default()));
+        let mut authorizer = Self {
             super_users,
             allow_if_no_acl,
-            index_by_type: Arc::new(index_by_type),
+            index_by_type: Arc::new(empty_indexes.collect()),
             topic_origins: Arc::default(),
+        };
+
+        for (position, acl) in (0..).zip(acls) {
+            authorizer.add_acl(Uuid(position), Arc::clone(acl));
         }
+        authorizer
+    }
+
+    /// Adds an ACL under an ID that no other has. Those given to [`Authorizer::new`] have their positions as IDs.
+    pub fn add_acl(&mut self, id: Uuid, acl: Arc<Acl>) {
+        self.index_mut(acl.resource_type).add(id, acl);
+    }
+
+    /// Removes an ACL.
+    ///
+    /// # Panics
+    /// Panics unless `acl` was added with this ID.
+    pub fn remove_acl(&mut self, id: Uuid, acl: &Acl) {
+        self.index_mut(acl.resource_type).remove(id, acl);
+    }
+
+    fn index_mut(&mut self, resource_type: ResourceType) -> &mut AclIndex {
+        let index = Arc::make_mut(&mut self.index_by_type).get_mut(&resource_type);
+        index.expect("every resource type has an index")
     }
 
     /// Returns an authorizer with the same ACLs, for which using a derived topic also requires READ on its origins.
@@ -330,7 +350,7 @@ impl AclIndex {
     fn allows_any_resource(&self, action: &Action<'_>) -> bool {
         let mut denying: Vec<&Acl> = Vec::new();
         let mut allowing: Vec<&Acl> = Vec::new();
-        for rule in self.all_rules.rules_for(action.principal) {
+        for rule in self.all_rules().rules_for(action.principal) {
             if !rule_matches_exactly(rule, action) {
                 continue;
             }

@@ -96,6 +96,23 @@ impl AclFilter {
             && matches_if_set(self.permission.as_ref(), &acl.permission)
     }
 
+    /// Returns the resource names that a matching ACL can have, or `None` if it can have any.
+    #[must_use]
+    pub fn possible_names(&self) -> Option<Vec<&str>> {
+        /// Looking up each prefix of a longer name costs more than a scan.
+        const MATCHED_NAME_BYTES_MAX: usize = 256;
+        let name = self.name.as_deref()?;
+
+        match self.pattern {
+            PatternFilter::Any | PatternFilter::Exact(_) => Some(vec![name]),
+            PatternFilter::Match if name.len() > MATCHED_NAME_BYTES_MAX => None,
+            PatternFilter::Match => {
+                let prefixes = name.char_indices().map(|(end, _)| &name[..end]);
+                Some(prefixes.chain([name, "*"]).collect())
+            }
+        }
+    }
+
     fn has_name(&self, acl: &Acl) -> bool {
         if let PatternFilter::Exact(pattern) = self.pattern
             && pattern != acl.pattern

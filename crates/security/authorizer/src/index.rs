@@ -1,35 +1,49 @@
 //! An index over the ACLs of one resource type, which finds the ACLs for a name without a full scan.
+//!
+//! Its answers depend only on the ACLs and their IDs, not on the order in which they were added.
 
-use crate::acl::{Acl, PatternType, Permission, Principal, WILDCARD_PRINCIPAL};
+use crate::acl::{Acl, PatternType, Principal, WILDCARD_PRINCIPAL};
 use crate::host::AclHost;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
+use types::Uuid;
 
 /// An ACL with its host parsed for matching.
 #[derive(Clone, Debug)]
 pub(crate) struct AclRule {
+    id: Uuid,
     pub(crate) host: AclHost,
     pub(crate) acl: Arc<Acl>,
 }
 
-/// The rules of one resource pattern, keyed by principal name. DENY rules come first.
+/// The rules of one resource pattern, by principal name and sorted by ID. No list is empty.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RulesByPrincipal(HashMap<Box<str>, Vec<AclRule>>);
 
 impl RulesByPrincipal {
-    fn add(&mut self, acl: &Arc<Acl>) {
-        let name = Principal::parse(&acl.principal).map_or("", |principal| principal.name);
-        let rules = match self.0.get_mut(name) {
-            Some(rules) => rules,
-            None => self.0.entry(name.into()).or_default(),
-        };
-        let rule = AclRule {
-            host: AclHost::parse(&acl.host),
-            acl: Arc::clone(acl),
-        };
-        match acl.permission {
-            Permission::Deny => rules.insert(0, rule),
-            Permission::Allow => rules.push(rule),
+    fn add(&mut self, rule: AclRule) {
+        let rules = self.0.entry(principal_name(&rule.acl).into()).or_default();
+        let position = rules.partition_point(|other| other.id < rule.id);
+
+        // Most lists have one rule.
+        if rules.is_empty() {
+            rules.reserve_exact(1);
+        }
+        rules.insert(position, rule);
+    }
+
+    fn remove(&mut self, id: Uuid, acl: &Acl) {
+        let name = principal_name(acl);
+        let rules = self
+            .0
+            .get_mut(name)
+            .expect("the ACL should have been added");
+
+        let position = rules.binary_search_by_key(&id, |rule| rule.id);
+        rules.remove(position.expect("the ACL should have been added"));
+        if rules.is_empty() {
+            self.0.remove(name);
         }
     }
 
@@ -50,59 +64,59 @@ impl RulesByPrincipal {
     }
 }
 
-/// The rules for one prefix.
-#[derive(Clone, Debug)]
-struct PrefixRules {
-    prefix: Box<str>,
-    /// The index of the entry whose prefix is the longest proper prefix of this entry's prefix. For example, the parent
-    /// of `orders-eu-` could be `orders-`.
-    parent_prefix_index: Option<usize>,
-    rules: RulesByPrincipal,
+fn principal_name(acl: &Acl) -> &str {
+    Principal::parse(&acl.principal).map_or("", |principal| principal.name)
 }
 
-/// The ACLs of one type of resource.
+/// The ACLs of one type of resource. A pattern without rules has no entry, because any entry makes its resources
+/// subject to ACLs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AclIndex {
     /// All rules, regardless of pattern.
-    pub(crate) all_rules: RulesByPrincipal,
+    all_rules: RulesByPrincipal,
+    /// The rules by resource name, which may be the wildcard `*`.
     literal_rules: HashMap<Box<str>, RulesByPrincipal>,
-    /// The rules whose resource name is the wildcard `*`.
-    wildcard_rules: Option<RulesByPrincipal>,
-    /// The prefixed rules, sorted by prefix.
-    prefixed_rules: Vec<PrefixRules>,
+    prefixed_rules: BTreeMap<Box<str>, RulesByPrincipal>,
 }
 
 impl AclIndex {
-    /// Indexes the ACLs of one resource type by their resource pattern, and links each prefix to the longest other
-    /// prefix that it starts with.
-    pub(crate) fn from_acls<'a>(acls: impl Iterator<Item = &'a Arc<Acl>>) -> AclIndex {
-        let mut index = AclIndex::default();
-        let mut prefixes: BTreeMap<&str, RulesByPrincipal> = BTreeMap::new();
+    pub(crate) fn add(&mut self, id: Uuid, acl: Arc<Acl>) {
+        let name = acl.name.clone();
+        let rules = match acl.pattern {
+            PatternType::Prefixed => self.prefixed_rules.entry(name).or_default(),
+            PatternType::Literal => self.literal_rules.entry(name).or_default(),
+        };
 
-        for acl in acls {
-            index.all_rules.add(acl);
-            let rules = match acl.pattern {
-                PatternType::Prefixed => prefixes.entry(&acl.name).or_default(),
-                PatternType::Literal if *acl.name == *"*" => {
-                    index.wildcard_rules.get_or_insert_default()
-                }
-                PatternType::Literal => index.literal_rules.entry(acl.name.clone()).or_default(),
+        let rule = AclRule {
+            id,
+            host: AclHost::parse(&acl.host),
+            acl,
+        };
+        rules.add(rule.clone());
+        self.all_rules.add(rule);
+    }
+
+    /// Removes an ACL that was added with this ID.
+    pub(crate) fn remove(&mut self, id: Uuid, acl: &Acl) {
+        self.all_rules.remove(id, acl);
+
+        let rules = match acl.pattern {
+            PatternType::Prefixed => self.prefixed_rules.get_mut(&acl.name),
+            PatternType::Literal => self.literal_rules.get_mut(&acl.name),
+        };
+        let rules = rules.expect("the ACL should have been added");
+        rules.remove(id, acl);
+
+        if rules.0.is_empty() {
+            match acl.pattern {
+                PatternType::Prefixed => self.prefixed_rules.remove(&acl.name),
+                PatternType::Literal => self.literal_rules.remove(&acl.name),
             };
-            rules.add(acl);
         }
+    }
 
-        // The prefixes are sorted, so the parent of each is the previous entry or one of that entry's ancestors.
-        for (prefix, rules) in prefixes {
-            let previous_index = index.prefixed_rules.len().checked_sub(1);
-            let parent_prefix_index = longest_prefix(&index.prefixed_rules, previous_index, prefix);
-            index.prefixed_rules.push(PrefixRules {
-                prefix: prefix.into(),
-                parent_prefix_index,
-                rules,
-            });
-        }
-
-        index
+    pub(crate) fn all_rules(&self) -> &RulesByPrincipal {
+        &self.all_rules
     }
 
     /// Returns the rules of every pattern that matches `name`.
@@ -110,32 +124,33 @@ impl AclIndex {
         &'a self,
         name: &'a str,
     ) -> impl Iterator<Item = &'a RulesByPrincipal> {
-        // Find the last entry that sorts at or before `name`. Any entry that is a prefix of `name` must also be a
-        // prefix of that entry (or equal to it), because all strings that sort between a prefix and `name` start with
-        // that prefix. Following the parent links from there therefore finds the longest match.
-        let last = self
-            .prefixed_rules
-            .partition_point(|entry| *entry.prefix <= *name)
-            .checked_sub(1);
-        let longest = longest_prefix(&self.prefixed_rules, last, name);
-        let prefixed = std::iter::successors(longest, |index| {
-            self.prefixed_rules[*index].parent_prefix_index
-        })
-        .map(|index| &self.prefixed_rules[index].rules);
+        let prefixed = std::iter::successors(self.longest_prefix(name), |(prefix, _)| {
+            let (last_character, _) = prefix.char_indices().next_back()?;
+            self.longest_prefix(&prefix[..last_character])
+        });
 
         let literal = self.literal_rules.get(name).into_iter();
-        literal.chain(prefixed).chain(&self.wildcard_rules)
+        literal
+            .chain(prefixed.map(|(_, rules)| rules))
+            .chain(self.literal_rules.get("*"))
     }
-}
 
-/// Returns the index of the entry with the longest prefix that `name` starts with. The search begins at index `at` and
-/// follows `parent_prefix_index` links.
-fn longest_prefix(prefixed: &[PrefixRules], mut at: Option<usize>, name: &str) -> Option<usize> {
-    while let Some(index) = at {
-        if name.starts_with(&*prefixed[index].prefix) {
-            return at;
+    /// Returns the longest prefix of `name` that has rules.
+    fn longest_prefix<'a>(&'a self, mut name: &str) -> Option<(&'a str, &'a RulesByPrincipal)> {
+        loop {
+            let up_to_name = (Bound::Unbounded, Bound::Included(name));
+            let (last, rules) = self
+                .prefixed_rules
+                .range::<str, _>(up_to_name)
+                .next_back()?;
+            if name.starts_with(&**last) {
+                return Some((last, rules));
+            }
+
+            // All strings that sort between a prefix and `name` start with that prefix, so `last` does.
+            let pairs = name.bytes().zip(last.bytes());
+            let common_len = pairs.take_while(|(a, b)| a == b).count();
+            name = &name[..name.floor_char_boundary(common_len)];
         }
-        at = prefixed[index].parent_prefix_index;
     }
-    None
 }

@@ -476,3 +476,59 @@ fn index_agrees_with_linear_scan() {
         "{allowed} of 12,000 allowed: the generated cases are too one-sided"
     );
 }
+
+#[test]
+fn decisions_after_additions_and_removals_agree_with_a_scan() {
+    let names = ["*", "a", "ab", "abc", "abd", "ac", "b", "aé", "aéb", "aê"];
+    let mut rng = types::SeededRng::new(3);
+    let mut pick = |count: usize| usize::try_from(rng.next_u64() % count as u64).unwrap();
+    let mut authorizer = build_authorizer(&[], true);
+    let mut acls: Vec<(types::Uuid, Acl)> = Vec::new();
+
+    for id in (0..600).map(types::Uuid) {
+        if acls.len() > pick(8) {
+            let (id, acl) = acls.swap_remove(pick(acls.len()));
+            authorizer.remove_acl(id, &acl);
+        } else {
+            let acl = Acl {
+                resource_type: ResourceType::Topic,
+                name: names[pick(names.len())].into(),
+                pattern: [PatternType::Literal, PatternType::Prefixed][pick(2)],
+                principal: ["User:a", "User:b"][pick(2)].into(),
+                host: "*".into(),
+                operation: Operation::Read,
+                permission: [Permission::Allow, Permission::Allow, Permission::Deny][pick(3)],
+            };
+            authorizer.add_acl(id, Arc::new(acl.clone()));
+            acls.push((id, acl));
+        }
+
+        for name in names.into_iter().chain(["abcd", "aë", "c"]) {
+            let filter = crate::AclFilter {
+                name: Some(name.into()),
+                pattern: crate::PatternFilter::Match,
+                ..crate::AclFilter::MATCH_ALL
+            };
+            let applying = Vec::from_iter(
+                acls.iter()
+                    .map(|(_, acl)| acl)
+                    .filter(|acl| filter.matches(acl)),
+            );
+            let has = |permission| {
+                applying
+                    .iter()
+                    .any(|acl| &*acl.principal == "User:a" && acl.permission == permission)
+            };
+
+            let expected =
+                applying.is_empty() || (has(Permission::Allow) && !has(Permission::Deny));
+            assert_eq!(
+                is_allowed(&authorizer, "User:a", Operation::Read, name),
+                expected,
+                "{name}: {acls:?}"
+            );
+            let possible = filter.possible_names().unwrap();
+            assert!(applying.iter().all(|acl| possible.contains(&&*acl.name)));
+        }
+    }
+}

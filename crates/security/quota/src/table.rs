@@ -165,6 +165,14 @@ impl QuotaTable {
         }
     }
 
+    /// Removes all quotas of an entity.
+    pub fn remove(&mut self, entity: &Entity) {
+        self.0.retain(|_, quotas| {
+            quotas.remove(entity);
+            !quotas.is_empty()
+        });
+    }
+
     /// Returns whether any entity has a quota of this type.
     #[must_use]
     pub fn has_quota_type(&self, quota: QuotaType) -> bool {

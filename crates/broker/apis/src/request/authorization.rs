@@ -15,8 +15,9 @@ use authorizer::{
 };
 use config::{DERIVED_FROM_CONFIG, NodeConfig, keys, list_items};
 use group_coordinator::TopicAuthorizer;
-use metadata::MetadataImage;
+use metadata::{AclChange, AclRecords, MetadataImage};
 use node_context::TOPIC_CONFIGS;
+use parking_lot::Mutex;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,11 +39,37 @@ pub struct Authorization {
 }
 
 struct AuthorizerState {
-    super_users: Arc<SuperUsers>,
-    allow_everyone_if_no_acl: bool,
+    /// The ACLs of `current`, and the version before. Requests no longer use that one, so it can be brought up to date
+    /// in place, which takes only as long as the changes need.
+    versions: Mutex<[AclVersion; 2]>,
     current: ArcSwap<Authorizer>,
     /// The number of times that `current` has been replaced.
     version: AtomicU64,
+}
+
+/// An authorizer and the records of its ACLs.
+#[derive(Clone)]
+struct AclVersion {
+    authorizer: Authorizer,
+    records: AclRecords,
+}
+
+impl AclVersion {
+    fn update(&mut self, records: &AclRecords) {
+        for change in records.changes_since(&self.records) {
+            let (AclChange::Added(record) | AclChange::Removed(record)) = change;
+            let Some(acl) = acl_from_record(record) else {
+                continue;
+            };
+
+            match change {
+                AclChange::Added(_) => self.authorizer.add_acl(record.id, Arc::new(acl)),
+                AclChange::Removed(_) => self.authorizer.remove_acl(record.id, &acl),
+            }
+        }
+
+        self.records = records.clone();
+    }
 }
 
 impl AuthorizerState {
@@ -52,10 +79,13 @@ impl AuthorizerState {
         let super_users = Arc::new(SuperUsers::parse(super_users)?);
         let allow_everyone_if_no_acl = config.get(keys::ALLOW_EVERYONE_IF_NO_ACL_FOUND);
 
-        let authorizer = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
+        let authorizer = Authorizer::new(super_users, allow_everyone_if_no_acl, &[]);
+        let empty = AclVersion {
+            authorizer: authorizer.clone(),
+            records: AclRecords::default(),
+        };
         Ok(Self {
-            super_users,
-            allow_everyone_if_no_acl,
+            versions: Mutex::new([empty.clone(), empty]),
             current: ArcSwap::from_pointee(authorizer),
             version: AtomicU64::new(0),
         })
@@ -92,19 +122,13 @@ impl Authorization {
             return;
         };
 
-        let acls: Vec<Arc<Acl>> = image
-            .acls()
-            .filter_map(acl_from_record)
-            .map(Arc::new)
-            .collect();
-        let next = Authorizer::new(
-            Arc::clone(&state.super_users),
-            state.allow_everyone_if_no_acl,
-            &acls,
-        );
+        let mut versions = state.versions.lock();
+        versions.swap(0, 1);
+        let next = &mut versions[0];
+        next.update(image.acl_records());
 
         let origins = Arc::clone(state.current.load().topic_origins());
-        state.replace(next.with_topic_origins(origins));
+        state.replace(next.authorizer.with_topic_origins(origins));
     }
 
     /// Applies `thalweg.acl.derived.from` of the topics in `changed`, and forgets the topics that no longer have it.

@@ -8,7 +8,7 @@
 use crate::request::caller::Caller;
 use crate::request::identity::Identity;
 use config::{NodeConfig, keys};
-use metadata::MetadataImage;
+use metadata::{MetadataImage, QuotaEntity};
 use network::{ConnectionThrottle, OutgoingResponse, Reply};
 use node_context::{ShardedRwLock, quota_window};
 use parking_lot::Mutex;
@@ -35,30 +35,37 @@ const CONTROLLER_MUTATION_APIS: [(ApiKey, i16); 3] = [
 pub struct ClientQuotaManager {
     is_enabled: AtomicBool,
     table: ShardedRwLock<QuotaTable>,
+    /// The quotas that are in `table`.
+    applied: Mutex<MetadataImage>,
     meters: Mutex<QuotaMeters>,
 }
 
-/// Builds the quota table from the cluster metadata.
-pub fn build_quota_table(image: &MetadataImage) -> QuotaTable {
+/// Returns the quotas of IP addresses.
+pub fn ip_quotas(image: &MetadataImage) -> QuotaTable {
     let mut table = QuotaTable::default();
-
-    for entity in image.quota_entities() {
-        let parts = entity
-            .iter()
-            .map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
-
-        // Skip quotas with an unknown entity type, which another software version may have written. They cannot match
-        // any client of this node.
-        let Some(parts) = parts.collect::<Option<Entity>>() else {
-            continue;
-        };
-
-        for (name, value) in image.entity_quotas(entity) {
-            table.set(&parts, name, value);
-        }
+    for entity in image.quota_entities_of(EntityKind::Ip.name()) {
+        load_quotas(&mut table, image, entity);
     }
 
     table
+}
+
+/// Replaces the quotas of one entity with those in `image`.
+fn load_quotas(table: &mut QuotaTable, image: &MetadataImage, entity: &QuotaEntity) {
+    let parts = entity
+        .iter()
+        .map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
+
+    // Skip quotas with an unknown entity type, which another software version may have written. They cannot match
+    // any client of this node.
+    let Some(parts) = parts.collect::<Option<Entity>>() else {
+        return;
+    };
+
+    table.remove(&parts);
+    for (name, value) in image.entity_quotas(entity) {
+        table.set(&parts, name, value);
+    }
 }
 
 impl ClientQuotaManager {
@@ -79,6 +86,7 @@ impl ClientQuotaManager {
         Self {
             is_enabled: AtomicBool::new(false),
             table: ShardedRwLock::new(QuotaTable::default()),
+            applied: Mutex::default(),
             meters: Mutex::new(meters),
         }
     }
@@ -88,8 +96,12 @@ impl ClientQuotaManager {
         let has_quotas = image.quota_entities().next().is_some();
         self.is_enabled.store(has_quotas, Ordering::Release);
 
-        let table = build_quota_table(image);
-        *self.table.write() = table;
+        let mut applied = self.applied.lock();
+        let mut table = self.table.write();
+        for entity in image.quotas_changed_since(&applied) {
+            load_quotas(&mut table, image, entity);
+        }
+        *applied = image.only_quotas();
     }
 
     fn client_quota(&self, quota: QuotaType, identity: &Identity) -> Option<EffectiveQuota> {

@@ -36,7 +36,7 @@ pub(super) fn connection_limits(
             rate if rate >= i32::MAX as usize => f64::INFINITY,
             rate => rate as f64,
         },
-        creation_rates: throttle::build_quota_table(image),
+        creation_rates: throttle::ip_quotas(image),
         window: node_context::quota_window(
             config,
             keys::QUOTA_WINDOW_NUM,

@@ -1,7 +1,8 @@
 //! A summary of what a sequence of records changed, for components that react to metadata updates.
 
-use crate::image::MetadataImage;
+use crate::image::{ConfigResource, MetadataImage, QuotaEntity};
 use crate::topics::{PartitionRegistration, TopicImage};
+use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{LeaderEpoch, NodeId, Uuid};
 
@@ -184,5 +185,41 @@ impl MetadataChanges {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == MetadataChanges::default()
+    }
+}
+
+/// Comparisons whose time grows only with the differences, if one image descends from the other.
+impl MetadataImage {
+    /// Returns the resources whose configs differ from those in `earlier`.
+    pub fn configs_changed_since<'a>(
+        &'a self,
+        earlier: &'a MetadataImage,
+    ) -> impl Iterator<Item = &'a ConfigResource> {
+        earlier.configs.diff(&self.configs).map(changed_key)
+    }
+
+    /// Returns the entities whose quotas differ from those in `earlier`.
+    pub fn quotas_changed_since<'a>(
+        &'a self,
+        earlier: &'a MetadataImage,
+    ) -> impl Iterator<Item = &'a QuotaEntity> {
+        earlier.quotas.diff(&self.quotas).map(changed_key)
+    }
+
+    /// Returns an image with only the quotas of this one, to keep for a later comparison.
+    #[must_use]
+    pub fn only_quotas(&self) -> MetadataImage {
+        MetadataImage {
+            quotas: self.quotas.clone(),
+            ..Self::default()
+        }
+    }
+}
+
+fn changed_key<'a, K, V>(difference: DiffItem<'a, 'a, K, V>) -> &'a K {
+    match difference {
+        DiffItem::Add(key, _)
+        | DiffItem::Remove(key, _)
+        | DiffItem::Update { new: (key, _), .. } => key,
     }
 }

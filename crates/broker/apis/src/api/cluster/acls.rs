@@ -74,7 +74,13 @@ pub(crate) fn describe(
 fn matching_acls(context: &NodeContext, filter: &AclFilter) -> Vec<DescribeAclsResource<'static>> {
     let mut acls_by_resource = BTreeMap::<_, Vec<_>>::new();
 
-    for record in context.image().acls() {
+    let image = context.image();
+    let names = filter.possible_names();
+    let candidates = image
+        .acl_records()
+        .candidates(names.as_deref(), filter.principal.as_deref());
+
+    for record in candidates {
         let Some(acl) = acl_from_record(record) else {
             continue;
         };

@@ -70,8 +70,7 @@ fn describe_user_credentials(
     }
 
     let credential_infos: Vec<CredentialInfo> = image
-        .scram_credentials()
-        .filter(|credential| credential.name == user)
+        .scram_credentials_of(&user)
         .map(|credential| CredentialInfo {
             mechanism: credential.mechanism,
             iterations: credential.iterations,
