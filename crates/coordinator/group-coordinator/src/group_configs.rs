@@ -21,6 +21,12 @@ pub(crate) fn dynamic_broker_config(
         .or_else(|| broker_config(image, ALL_BROKERS, name))
 }
 
+/// Returns whether the configs of a group or of a broker differ between two images.
+pub(crate) fn have_group_configs_changed(earlier: &MetadataImage, later: &MetadataImage) -> bool {
+    let mut changed = later.configs_changed_since(earlier);
+    changed.any(|(kind, _)| matches!(*kind, GROUP_RESOURCE | BROKER_RESOURCE))
+}
+
 fn broker_config(image: &MetadataImage, broker: &str, name: &str) -> Option<i32> {
     let mut configs = image.configs(BROKER_RESOURCE, broker);
     let (_, value) = configs.find(|(key, _)| *key == name)?;

@@ -4,6 +4,7 @@
 mod assignment_state;
 pub mod classic;
 pub mod consumer;
+mod counts;
 mod event_counters;
 mod group;
 mod lookup;
@@ -26,6 +27,7 @@ pub use shard::GroupShardState;
 pub use timer::Timer;
 
 use crate::Record;
+use crate::group_configs::have_group_configs_changed;
 use crate::group_id::GroupId;
 use crate::groups::classic::ClassicGroup;
 use crate::groups::consumer::{ConsumerGroup, GroupConfigOverrides, TopicHashCache};
@@ -49,11 +51,11 @@ impl GroupShardState {
         topics: &[Uuid],
         effects: &mut Effects<GroupShardState>,
     ) {
-        let streams_configs = streams::StreamsGroupConfigs::from_metadata(&image, &self.settings);
+        let streams_configs_changed = self.reload_configs(&image);
         let changes = MetadataChanges {
             topics: topic_names(topics, [&self.image, &image]),
             racks_changed: !broker_racks(&self.image).eq(broker_racks(&image)),
-            streams_configs_changed: streams_configs != self.streams_configs,
+            streams_configs_changed,
         };
 
         let mut deleted_topics = Vec::new();
@@ -74,14 +76,26 @@ impl GroupShardState {
             }
         }
 
-        self.streams_configs = streams_configs;
-        self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
-        self.share_configs = share::ShareGroupConfigs::from_image(&image, &self.settings);
         self.image = image;
 
         self.remove_deleted_topics(&deleted_topics, effects);
         self.invalidate_cached_metadata(&changes);
         self.rebalance_unwatched_groups(now, &changes.topics, effects);
+    }
+
+    /// Applies the configs of groups and brokers in `image`. Returns whether those of a streams group have changed.
+    fn reload_configs(&mut self, image: &MetadataImage) -> bool {
+        if !have_group_configs_changed(&self.image, image) {
+            return false;
+        }
+
+        self.config_overrides = GroupConfigOverrides::from_image(image, self.settings.node_id);
+        self.share_configs = share::ShareGroupConfigs::from_image(image, &self.settings);
+
+        let streams_configs = streams::StreamsGroupConfigs::from_metadata(image, &self.settings);
+        let has_changed = streams_configs != self.streams_configs;
+        self.streams_configs = streams_configs;
+        has_changed
     }
 
     /// Rebalances the classic groups whose leader may not notice that one of `topics` has new partitions.

@@ -6,6 +6,7 @@
 mod commit;
 
 use crate::Record;
+use crate::groups::counts::Counts;
 use coordinator_core::{RecordOrigin, TransactionOutcome};
 use protocol::custom_tagged_fields::MIRRORED_OFFSET_TAG;
 use protocol::messages::offset_commit_key::OffsetCommitKey;
@@ -58,6 +59,8 @@ pub struct Offsets {
     by_group: BTreeMap<Box<str>, TopicOffsets>,
     /// Offsets of open transactions, by producer.
     pending: BTreeMap<ProducerId, BTreeMap<GroupTopicPartition, CommittedOffset>>,
+    /// The number of open transactions that have an offset for each partition.
+    pending_keys: Counts<GroupTopicPartition>,
     applied: u64,
 }
 
@@ -107,10 +110,11 @@ impl Offsets {
         match origin.transaction() {
             Some((producer, _)) => {
                 let offset_key = ((&*key.group).into(), (&*key.topic).into(), key.partition);
-                self.pending
-                    .entry(producer)
-                    .or_default()
-                    .insert(offset_key, committed);
+                let pending = self.pending.entry(producer).or_default();
+                if !pending.contains_key(&offset_key) {
+                    self.pending_keys.add(&offset_key);
+                }
+                pending.insert(offset_key, committed);
             }
             None => self.put(&key.group, &key.topic, key.partition, committed),
         }
@@ -131,10 +135,15 @@ impl Offsets {
     }
 
     fn remove(&mut self, group: &str, topic: &str, partition: i32) {
-        for pending in self.pending.values_mut() {
-            pending.retain(|key, _| !is_key_of(key, group, topic, partition));
+        if self.is_unstable(group, topic, partition) {
+            let key = (group.into(), topic.into(), partition);
+            self.pending.retain(|_, pending| {
+                if pending.remove(&key).is_some() {
+                    self.pending_keys.remove(&key);
+                }
+                !pending.is_empty()
+            });
         }
-        self.pending.retain(|_, pending| !pending.is_empty());
 
         let Entry::Occupied(mut topics) = self.by_group.entry(group.into()) else {
             return;
@@ -154,6 +163,9 @@ impl Offsets {
         let Some(pending) = self.pending.remove(&producer) else {
             return;
         };
+        for key in pending.keys() {
+            self.pending_keys.remove(key);
+        }
         if outcome == TransactionOutcome::Abort {
             return;
         }
@@ -191,13 +203,25 @@ impl Offsets {
     /// Returns whether an open transaction has a pending offset for this partition (KIP-447).
     #[must_use]
     pub fn is_unstable(&self, group: &str, topic: &str, partition: i32) -> bool {
-        let mut pending_keys = self.pending.values().flat_map(BTreeMap::keys);
-        pending_keys.any(|key| is_key_of(key, group, topic, partition))
+        !self.pending_keys.is_empty()
+            && self
+                .pending_keys
+                .get(&(group.into(), topic.into(), partition))
+                > 0
     }
 
     pub(crate) fn has_open_transaction(&self, group: &str) -> bool {
-        let mut pending_keys = self.pending.values().flat_map(BTreeMap::keys);
-        pending_keys.any(|(pending_group, ..)| **pending_group == *group)
+        self.pending_partitions(group).next().is_some()
+    }
+
+    /// Returns the partitions for which a group has offsets in open transactions.
+    fn pending_partitions(&self, group: &str) -> impl Iterator<Item = (&str, i32)> {
+        let keys = self
+            .pending_keys
+            .keys_from((group.into(), Box::default(), i32::MIN));
+        keys.map_while(move |(of_group, topic, partition)| {
+            (**of_group == *group).then_some((&**topic, *partition))
+        })
     }
 
     /// Returns the partitions for which a group has offsets, including those in open transactions.
@@ -207,12 +231,7 @@ impl Offsets {
             topic_partitions.extend(partitions.keys().map(|partition| (&**topic, *partition)));
         }
 
-        for (pending_group, topic, partition) in self.pending.values().flat_map(BTreeMap::keys) {
-            if **pending_group == *group {
-                topic_partitions.insert((&**topic, *partition));
-            }
-        }
-
+        topic_partitions.extend(self.pending_partitions(group));
         topic_partitions
     }
 
@@ -285,11 +304,6 @@ impl Offsets {
 
         records
     }
-}
-
-fn is_key_of(key: &GroupTopicPartition, group: &str, topic: &str, partition: i32) -> bool {
-    let (key_group, key_topic, key_partition) = key;
-    **key_group == *group && **key_topic == *topic && *key_partition == partition
 }
 
 /// Returns the tombstone that deletes an offset.

@@ -3,6 +3,7 @@
 use super::Member;
 use crate::assignor::TopicPartitions;
 use crate::groups::assignment_state::AssignmentState;
+use crate::groups::counts::Counts;
 use crate::rebalance_history::PartitionOwners;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,8 @@ pub struct ConsumerGroup {
     pub(super) owners: BTreeMap<(Uuid, i32), i32>,
     /// The number of members subscribed to each regular expression.
     pub(super) regex_subscribers: BTreeMap<String, usize>,
+    /// The number of members subscribed to each topic by name.
+    pub(super) topic_subscribers: Counts<String>,
 }
 
 /// The state of a consumer group.
@@ -129,28 +132,34 @@ impl ConsumerGroup {
     /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.subscriptions().any(|topics| topics.contains(topic))
+        self.topic_subscribers.get(topic) > 0
+            || self.regex_topics().any(|topics| topics.contains(topic))
     }
 
     /// Returns whether any member subscribes to one of `topics`.
     pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
-        self.subscriptions()
-            .any(|subscribed| !subscribed.is_disjoint(topics))
+        self.topic_subscribers
+            .keys()
+            .any(|topic| topics.contains(topic))
+            || self
+                .regex_topics()
+                .any(|matched| !matched.is_disjoint(topics))
     }
 
     /// Returns the topics that members subscribe to by name or by regular expression.
     pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
-        self.subscriptions().flatten().map(String::as_str).collect()
+        let by_name = self.topic_subscribers.keys();
+        by_name
+            .chain(self.regex_topics().flatten())
+            .map(String::as_str)
+            .collect()
     }
 
-    /// Returns each member's topic names, followed by the topics that each regular expression matches.
-    fn subscriptions(&self) -> impl Iterator<Item = &BTreeSet<String>> {
-        let by_name = self.members.values().map(|member| &member.topics);
-        let by_regex = self
-            .resolved_regexes
+    /// Returns the topics that each regular expression matches.
+    fn regex_topics(&self) -> impl Iterator<Item = &BTreeSet<String>> {
+        self.resolved_regexes
             .values()
-            .map(|resolved| &resolved.topics);
-        by_name.chain(by_regex)
+            .map(|resolved| &resolved.topics)
     }
 
     /// Returns the topics that a member subscribes to by name or by regular expression.
@@ -246,6 +255,9 @@ impl ConsumerGroup {
         if let Some(regex) = member.subscribed_regex() {
             *self.regex_subscribers.entry(regex.to_owned()).or_default() += 1;
         }
+        for topic in &member.topics {
+            self.topic_subscribers.add(topic);
+        }
         for (topic, partition) in member.all_partitions() {
             self.owners.insert((topic, partition), member.epoch);
         }
@@ -257,10 +269,13 @@ impl ConsumerGroup {
         drop(self.take_member(id));
     }
 
-    /// Removes a member and its entries in the indexes of partition owners, instance IDs and regex subscribers.
+    /// Removes a member and its entries in the indexes of partition owners, instance IDs and subscribers.
     fn take_member(&mut self, id: &str) -> Option<Member> {
         let member = self.members.remove(id)?;
         self.release_partitions(&member);
+        for topic in &member.topics {
+            self.topic_subscribers.remove(topic);
+        }
 
         // The instance ID may already belong to the member that has replaced this one.
         if let Some(instance) = &member.instance_id

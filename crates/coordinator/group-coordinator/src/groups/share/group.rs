@@ -1,8 +1,11 @@
 //! The persisted state of a share group.
 
 use super::{Member, StatePartitionMetadata};
+use crate::assignor::TopicPartitions;
 use crate::groups::assignment_state::AssignmentState;
+use crate::groups::counts::Counts;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Uuid;
 
 /// The member epoch that signals leaving the group.
 pub(super) const LEAVE_EPOCH: i32 = -1;
@@ -17,6 +20,10 @@ pub struct ShareGroup {
     /// Tracks the partitions for which the share coordinator holds state for this group. It is `None` until the first
     /// record with this information is written.
     pub(super) states: Option<StatePartitionMetadata>,
+    /// The number of members subscribed to each topic.
+    subscribers: Counts<String>,
+    /// The number of target assignments that contain each partition.
+    assignees: Counts<(Uuid, i32)>,
 }
 
 /// The state of a share group.
@@ -74,16 +81,12 @@ impl ShareGroup {
     /// Returns whether any member subscribes to `topic`.
     #[must_use]
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.members
-            .values()
-            .any(|member| member.topics.contains(topic))
+        self.subscribers.get(topic) > 0
     }
 
     /// Returns whether any member subscribes to one of `topics`.
     pub(crate) fn is_subscribed_to_any(&self, topics: &BTreeSet<String>) -> bool {
-        self.members
-            .values()
-            .any(|member| !member.topics.is_disjoint(topics))
+        self.subscribers.keys().any(|topic| topics.contains(topic))
     }
 
     /// Returns the topics that a member subscribes to, plus those for which the share coordinator holds state for this
@@ -98,10 +101,50 @@ impl ShareGroup {
     }
 
     pub(super) fn subscribed_topics(&self) -> BTreeSet<&str> {
-        self.members
-            .values()
-            .flat_map(|member| &member.topics)
-            .map(String::as_str)
-            .collect()
+        self.subscribers.keys().map(String::as_str).collect()
     }
+
+    /// Returns the partitions of `topic` that are in a member's target assignment, in order.
+    pub(super) fn assigned_partitions(&self, topic: Uuid) -> impl Iterator<Item = i32> {
+        let assigned = self.assignees.keys_from((topic, i32::MIN));
+        assigned.map_while(move |(id, partition)| (*id == topic).then_some(*partition))
+    }
+}
+
+/// Mutators used when applying records.
+impl ShareGroup {
+    /// Changes a member's subscription or other metadata, creating the member if necessary.
+    pub(super) fn update_member(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
+        let mut member = self.take_member(id).unwrap_or_default();
+        change(&mut member);
+
+        for topic in &member.topics {
+            self.subscribers.add(topic);
+        }
+        self.members.insert(id.to_owned(), member);
+    }
+
+    pub(super) fn take_member(&mut self, id: &str) -> Option<Member> {
+        let member = self.members.remove(id)?;
+        for topic in &member.topics {
+            self.subscribers.remove(topic);
+        }
+        Some(member)
+    }
+
+    pub(super) fn set_target(&mut self, member: &str, target: Option<TopicPartitions>) {
+        for partition in partitions_of(self.assignment.targets.get(member)) {
+            self.assignees.remove(&partition);
+        }
+        for partition in partitions_of(target.as_ref()) {
+            self.assignees.add(&partition);
+        }
+
+        self.assignment.set_target(member, target);
+    }
+}
+
+fn partitions_of(target: Option<&TopicPartitions>) -> impl Iterator<Item = (Uuid, i32)> {
+    let topics = target.into_iter().flatten();
+    topics.flat_map(|(topic, partitions)| partitions.iter().map(|partition| (*topic, *partition)))
 }

@@ -2,7 +2,8 @@
 //! but not yet assigned.
 
 use super::{InitializeStateRequest, OperationContext, ShareGroup, records};
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use types::{MonotonicTime, Uuid};
 
 impl ShareGroup {
@@ -12,24 +13,15 @@ impl ShareGroup {
             return false;
         };
 
-        let subscribed = self.subscribed_topics();
-        for (topic, (name, initialized)) in &states.initialized {
-            if !subscribed.contains(name.as_str()) {
-                continue;
-            }
-
-            let targets = self
-                .assignment
-                .targets
-                .values()
-                .filter_map(|target| target.get(topic));
-            let assigned: BTreeSet<i32> = targets.flatten().copied().collect();
-            if assigned != *initialized {
-                return true;
-            }
-        }
-
-        false
+        states
+            .initialized
+            .iter()
+            .any(|(topic, (name, initialized))| {
+                self.is_subscribed_to(name)
+                    && !self
+                        .assigned_partitions(*topic)
+                        .eq(initialized.iter().copied())
+            })
     }
 }
 
@@ -41,7 +33,10 @@ pub(super) fn request_state_initialization(
     operation: &mut OperationContext<'_>,
 ) -> Option<InitializeStateRequest> {
     let now = operation.now.monotonic;
-    let mut states = group.states.clone().unwrap_or_default();
+    let mut states = group
+        .states
+        .as_ref()
+        .map_or_else(Cow::default, Cow::Borrowed);
     let mut topics: BTreeMap<Uuid, BTreeMap<i32, i64>> = BTreeMap::new();
 
     for name in group.subscribed_topics() {
@@ -64,7 +59,7 @@ pub(super) fn request_state_initialization(
         let start_offset = states.start_offset(id);
         let start_offsets = missing.iter().map(|partition| (*partition, start_offset));
         topics.insert(id, start_offsets.collect());
-        states.start_initializing(id, name, missing);
+        states.to_mut().start_initializing(id, name, missing);
         requested_at.insert(id, now);
     }
 

@@ -130,15 +130,12 @@ impl ReplayableGroup for ShareGroup {
             }
 
             Record::ShareMember(key, Some(value)) => {
-                self.members
-                    .entry(key.member_id.to_string())
-                    .or_default()
-                    .apply_metadata(value);
+                self.update_member(&key.member_id, |member| member.apply_metadata(value));
             }
             Record::ShareMember(key, None) => {
-                self.members.remove(&*key.member_id);
+                self.take_member(&key.member_id);
                 // Compaction during a load can hide the tombstone of the member's target, but not the target.
-                self.assignment.set_target(&key.member_id, None);
+                self.set_target(&key.member_id, None);
             }
 
             Record::ShareTarget(_, Some(value)) => {
@@ -151,11 +148,9 @@ impl ReplayableGroup for ShareGroup {
                 let target = topics
                     .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
                     .collect_map();
-                self.assignment.set_target(&key.member_id, Some(target));
+                self.set_target(&key.member_id, Some(target));
             }
-            Record::ShareTargetMember(key, None) => {
-                self.assignment.set_target(&key.member_id, None)
-            }
+            Record::ShareTargetMember(key, None) => self.set_target(&key.member_id, None),
 
             Record::ShareCurrent(key, Some(value)) => {
                 self.members
