@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 /// The estimated size of one value in a parsed JSON tree, in bytes.
 const JSON_VALUE_BYTES: usize = 100;
+/// The same for an object, whose map allocates room for eleven entries at once.
+const JSON_OBJECT_BYTES: usize = 700;
 
 /// Identifies the client whose share of the memory budget a reservation counts against: a user, or an IP address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -172,9 +174,10 @@ impl MemoryUsage {
 /// Estimates the memory needed to hold `text` and its parsed JSON tree, by counting JSON separator characters.
 /// Separators inside strings are counted too, because a schema is a JSON document embedded in a string.
 pub(crate) fn estimate_parsed_size(text: &[u8]) -> usize {
-    let values = text
-        .iter()
-        .filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{'))
-        .count();
-    2 * text.len() + values * JSON_VALUE_BYTES
+    let tree_bytes = text.iter().map(|byte| match byte {
+        b'{' => JSON_OBJECT_BYTES,
+        b',' | b':' | b'[' => JSON_VALUE_BYTES,
+        _ => 0,
+    });
+    2 * text.len() + tree_bytes.sum::<usize>()
 }

@@ -146,6 +146,9 @@ impl ConsumerInstance {
         let reply = self
             .respond_with_records(proxy, bytes_max.min(BYTES_MAX))
             .await;
+        if self.buffered.len() <= self.buffered.capacity() / 2 {
+            self.buffered.shrink_to_fit();
+        }
         self.buffer_memory.force_resize(self.buffered_bytes());
         reply
     }

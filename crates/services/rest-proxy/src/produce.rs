@@ -3,6 +3,8 @@
 //!
 //! The HTTP status is always 200. Each record's outcome is in its own response object.
 
+mod nesting;
+
 use crate::clock::{now, to_millis};
 use crate::entity::{ResolvedSchema, SchemaSelector};
 use crate::format::Format;
@@ -14,6 +16,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::{Delivery, ProducerRecord};
 use http_server::{Body, BodySender, Request, Response};
+use nesting::Nesting;
 use record::Header;
 use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
@@ -83,6 +86,7 @@ impl ProduceStream<'_> {
     /// Processes the body to its end. Returns `None` if the client disconnects or the body is not valid JSON.
     async fn run(&mut self, request: &Request) -> Option<()> {
         let mut buffer: Vec<u8> = Vec::new();
+        let mut nesting = Nesting::default();
 
         loop {
             let chunk = match request.next_chunk().await {
@@ -96,15 +100,22 @@ impl ProduceStream<'_> {
             let chunk = chunk.unwrap_or_default();
             buffer.extend_from_slice(&chunk);
 
-            // A chunk without a closing brace cannot complete a JSON object. Skip parsing, so that a large object is
-            // not reparsed for every chunk.
-            let may_end_object =
-                is_end || chunk.contains(&b'}') || buffer.len() >= OBJECT_BYTES_MAX;
-            if !may_end_object {
-                continue;
+            // Parsing a large object again for each of its chunks would take quadratic time.
+            let may_end_object = nesting.reaches_top_level(&chunk);
+            if may_end_object || is_end {
+                self.produce_complete_objects(&mut buffer, is_end).await?;
             }
 
-            self.produce_complete_objects(&mut buffer, is_end).await?;
+            if buffer.len() >= OBJECT_BYTES_MAX {
+                let message =
+                    format!("a record is larger than the limit of {OBJECT_BYTES_MAX} bytes");
+                return self
+                    .send_response(ProxyError::new(413, message).json())
+                    .await;
+            }
+            if !may_end_object && !is_end {
+                continue;
+            }
 
             request.release_chunk_memory(&buffer);
             if is_end {
@@ -335,7 +346,7 @@ struct ParsedObjects {
 }
 
 /// Parses the complete JSON objects at the start of `buffer`. An incomplete object at the end is an error only if
-/// `is_end` is set or the object is too large.
+/// `is_end` is set.
 fn parse_complete_objects(buffer: &[u8], is_end: bool) -> ParsedObjects {
     let mut stream = serde_json::Deserializer::from_slice(buffer).into_iter::<Value>();
     let mut parsed = ParsedObjects::default();
@@ -347,8 +358,7 @@ fn parse_complete_objects(buffer: &[u8], is_end: bool) -> ParsedObjects {
                 parsed.objects.push(object);
             }
             Err(error) => {
-                let has_room = buffer.len() - parsed.consumed_bytes < OBJECT_BYTES_MAX;
-                let may_be_completed = error.is_eof() && !is_end && has_room;
+                let may_be_completed = error.is_eof() && !is_end;
                 if !may_be_completed {
                     parsed.syntax_error = Some(error);
                 }

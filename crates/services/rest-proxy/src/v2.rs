@@ -252,12 +252,18 @@ impl V2Request {
             });
         }
 
+        // The response is a tree of about the same size, and the request has reserved memory for only one.
+        drop(body);
+
         let offsets = self.send_records(topic, &encoded).await?;
-        Ok(Reply::v2(json!({
-            "offsets": offsets,
+        let mut response = json!({
+            "offsets": null,
             "key_schema_id": key_schema.map(|schema| schema.id),
             "value_schema_id": value_schema.map(|schema| schema.id),
-        })))
+        });
+        // `json!` would copy them.
+        response["offsets"] = Value::Array(offsets);
+        Ok(Reply::v2(response))
     }
 
     /// Encodes a key or value in the format of the request body.
