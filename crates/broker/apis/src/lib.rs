@@ -22,6 +22,7 @@ use request::fetch_sessions::FetchSessions;
 use request::follower_fetches::DelayedFollowerFetches;
 use request::recently_fenced::RecentlyFencedBrokers;
 use request::refused_batches::RefusedBatches;
+use request::response_room::ResponseResources;
 use request::sample_history::SampleHistory;
 use request::schemas::RecordSchemas;
 use request::throttle::ClientQuotaManager;
@@ -49,6 +50,8 @@ pub struct Broker {
     pub throttle: Arc<ClientQuotaManager>,
     /// Limits the memory used by partially received requests.
     pub request_memory: Arc<RequestMemory>,
+    /// Limits the memory and the file descriptors that unsent records hold.
+    pub response_resources: ResponseResources,
     /// The incremental fetch sessions (KIP-227).
     pub sessions: FetchSessions,
     /// The fetches of followers that are waiting for records.

@@ -20,6 +20,7 @@ pub mod open_logins;
 pub mod recently_fenced;
 pub mod refused_batches;
 pub mod reply_to;
+pub mod response_room;
 pub mod sample_history;
 pub(crate) mod sasl_state;
 pub mod schemas;

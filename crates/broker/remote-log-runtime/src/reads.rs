@@ -281,10 +281,11 @@ impl RemoteLogManager {
         }
 
         let aborted = match isolation {
-            Isolation::ReadCommitted => Some(
-                self.read_aborted_transactions(key, &partition, offset, end)
-                    .await?,
-            ),
+            Isolation::ReadCommitted => {
+                let end = records.end_offset().map_or(end, |last| last.min(end));
+                let aborted = self.read_aborted_transactions(key, &partition, offset, end);
+                Some(aborted.await?)
+            }
             Isolation::ReadUncommitted | Isolation::LogEnd => None,
         };
         Ok(TieredRecords { records, aborted })

@@ -8,15 +8,18 @@
 //! A partition whose response has all records up to the high watermark is *drained*. If the next request moves its
 //! fetch offset there, it is idle without being read again.
 
+mod buffered;
 mod cache;
 mod token_set;
 
 use crate::fetch_rotation::{FetchRotation, FetchTurn};
 use crate::{FollowerIdentity, Isolation};
+use buffered::BufferedPartitions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use token_set::TokenSet;
-use types::{ErrorCode, Uuid};
+use types::{ErrorCode, MonotonicTime, Uuid};
 
 pub use cache::{FetchClient, FetchSessionCache, SessionCounters};
 
@@ -147,6 +150,8 @@ struct CachedPartition {
     log_start: i64,
     tombstone_removal_offset: i64,
     is_drained: bool,
+    /// Whether the last response had records, and no request has listed the partition since.
+    was_served: bool,
 }
 
 impl CachedPartition {
@@ -174,6 +179,7 @@ impl CachedPartition {
 
         self.tombstone_removal_offset = fetched.tombstone_removal_offset;
         self.is_drained = fetched.is_drained;
+        self.was_served = fetched.must_respond && !fetched.failed;
         if fetched.failed {
             self.forget_sent_offsets();
         } else {
@@ -198,6 +204,7 @@ pub struct FetchSession {
     rotation: FetchRotation<usize>,
     /// The tokens of the partitions that are not idle.
     active: TokenSet,
+    buffered: BufferedPartitions,
 }
 
 impl FetchSession {
@@ -212,6 +219,7 @@ impl FetchSession {
             tokens: BTreeMap::new(),
             rotation: FetchRotation::default(),
             active: TokenSet::default(),
+            buffered: BufferedPartitions::default(),
         }
     }
 
@@ -280,6 +288,13 @@ impl FetchSession {
         Ok(removed)
     }
 
+    /// Returns for how long the latest request may wait for records, or `None` if only its own limit applies. Call it
+    /// after each [`FetchSession::update`].
+    pub fn wait_max(&mut self, now: MonotonicTime) -> Option<Duration> {
+        let is_consumer = self.context.follower.is_none();
+        self.buffered.wait_max(now).filter(|_| is_consumer)
+    }
+
     fn cached_mut(&mut self, token: usize) -> &mut CachedPartition {
         self.partitions[token]
             .as_mut()
@@ -300,12 +315,15 @@ impl FetchSession {
                 log_start: UNSENT_OFFSET,
                 tombstone_removal_offset: UNSENT_OFFSET,
                 is_drained: false,
+                was_served: false,
             }));
+            self.buffered.on_added();
         }
 
         let cached = self.cached_mut(token);
         let is_idle = cached.is_idle_after(&request);
         cached.is_drained = false;
+        cached.was_served = false;
 
         // If the partition's leader epoch has changed, send its offsets again. A follower discards a response that
         // arrives after an epoch change, so it may have missed them.
@@ -328,7 +346,10 @@ impl FetchSession {
             let Some(token) = self.tokens.remove(key) else {
                 return false;
             };
-            self.partitions[token] = None;
+            let removed = self.partitions[token].take();
+            if removed.is_some_and(|cached| cached.was_served) {
+                self.buffered.on_removed();
+            }
             self.active.remove(token);
             true
         });

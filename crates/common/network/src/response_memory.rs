@@ -4,7 +4,8 @@
 //! This budget limits the total across connections. Each connection also has its own limit
 //! ([`ListenerOptions::max_response_bytes`](crate::ListenerOptions)). While the shared budget is exhausted, a
 //! connection accepts no more requests until its responses are sent, and a connection whose peer reads nothing for a
-//! while is closed. Total usage is therefore at most the limit plus one response per connection.
+//! while is closed. Total usage is therefore at most the limit plus one response per connection. A service keeps that
+//! response small by heeding [`ResponseMemory::free_bytes`].
 //!
 //! Only responses that are still unsent when a connection's task yields are counted, so a connection whose client keeps
 //! reading never updates the shared counter.
@@ -35,8 +36,14 @@ impl ResponseMemory {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the part of the budget that is not used, in bytes.
+    #[must_use]
+    pub fn free_bytes(&self) -> usize {
+        self.limit.saturating_sub(self.used_bytes())
+    }
+
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.used_bytes() >= self.limit
+        self.free_bytes() == 0
     }
 }
 

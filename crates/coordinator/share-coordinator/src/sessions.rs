@@ -21,6 +21,8 @@ pub struct Session {
     epoch: i32,
     /// The session's partitions, in the order in which they were added.
     pub partitions: Vec<TopicIdPartition>,
+    /// The number of fetches after the first. Unlike the epoch, it does not count acknowledgements.
+    fetch_count: usize,
     /// The connection that opened the session.
     pub connection: u64,
 }
@@ -103,6 +105,7 @@ impl Sessions {
         let mut session = Session {
             epoch: next_epoch(INITIAL_EPOCH),
             partitions: Vec::new(),
+            fetch_count: 0,
             connection,
         };
         session.add_partitions(&partitions);
@@ -149,7 +152,7 @@ impl Sessions {
     }
 
     /// Like [`Sessions::advance_epoch`], for a fetch that may add and remove partitions. Returns the session's
-    /// partitions.
+    /// partitions, starting one later than for the previous fetch, so that a backlog starves none of them.
     ///
     /// # Errors
     ///
@@ -177,7 +180,12 @@ impl Sessions {
         let added = &added[..added.len().min(capacity)];
         session.add_partitions(added);
 
-        let partitions = session.partitions.clone();
+        session.fetch_count = session.fetch_count.wrapping_add(1);
+        let mut partitions = session.partitions.clone();
+        if let Some(first) = session.fetch_count.checked_rem(partitions.len()) {
+            partitions.rotate_left(first);
+        }
+
         self.partitions = self.partitions + partitions.len() - previous_count;
         Ok(partitions)
     }
@@ -269,7 +277,7 @@ mod tests {
         );
         assert_eq!(
             sessions.update_partitions("g", "a", 2, &[topic_partition(2)], &[topic_partition(0)]),
-            Ok(vec![topic_partition(1), topic_partition(2)])
+            Ok(vec![topic_partition(2), topic_partition(1)])
         );
         assert_eq!(
             error_code_of(sessions.advance_epoch("g", "a", FINAL_EPOCH)),
@@ -283,6 +291,23 @@ mod tests {
         assert!(sessions.close_if_on_connection("g", "a", 7).is_some());
         assert!(!sessions.has_group("g"));
         assert_eq!(sessions.partitions, 0);
+    }
+
+    #[test]
+    fn each_partition_comes_first_although_acknowledgements_use_every_other_epoch() {
+        let mut sessions = Sessions::new(1);
+        let partitions = (0..4).map(topic_partition).collect();
+        sessions
+            .open(&"g".into(), &"a".into(), partitions, 0)
+            .unwrap();
+
+        let firsts = [1, 3, 5, 7].map(|epoch| {
+            sessions.advance_epoch("g", "a", epoch).unwrap();
+            sessions
+                .update_partitions("g", "a", epoch + 1, &[], &[])
+                .unwrap()[0]
+        });
+        assert_eq!(firsts, [1, 2, 3, 0].map(topic_partition));
     }
 
     #[test]

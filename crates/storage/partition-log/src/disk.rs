@@ -126,6 +126,10 @@ pub trait Disk: Send + Sync + Debug {
     fn take_segment_evictions(&self) -> u64 {
         0
     }
+    /// Returns how many more segments readers may keep open beyond the limit on open files.
+    fn reader_descriptors_left(&self) -> usize {
+        usize::MAX
+    }
     /// Returns a file's modification time, by the system's wall clock.
     ///
     /// # Errors

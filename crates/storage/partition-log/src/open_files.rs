@@ -1,8 +1,8 @@
 //! Limits the number of open segments, so that ten thousand partitions do not need ten thousand file descriptors.
 //!
 //! A log keeps an [`OpenFile`] for each segment and reopens the file by name if it has been closed. Files are evicted
-//! in approximately least recently used order by the CLOCK algorithm, so an access takes no shared lock. Files that are
-//! currently being read or synced may exceed the limit.
+//! in approximately least recently used order by the CLOCK algorithm, so an access takes no shared lock. A file that is
+//! being read or synced stays open beyond the limit, so readers must heed [`Disk::reader_descriptors_left`].
 //!
 //! The limiter holds only weak references. A file is closed when its log is dropped or the file is removed, regardless
 //! of recent use.
@@ -111,9 +111,21 @@ pub struct FileLimitedDisk {
     spares: Option<SpareDescriptors>,
     /// The number of open segments that were closed to stay within `files_max`, since the count was last taken.
     evictions: AtomicU64,
+    /// Each evicted segment that readers keep open holds a clone.
+    overdraft: Arc<()>,
 }
 
 impl FileLimitedDisk {
+    /// Returns how many descriptors segments need with a limit of `files_max`, including those that readers keep open.
+    #[must_use]
+    pub const fn descriptors_for(files_max: usize) -> usize {
+        files_max + Self::overdraft_max(files_max)
+    }
+
+    const fn overdraft_max(files_max: usize) -> usize {
+        files_max.div_ceil(4)
+    }
+
     /// Wraps `disk` with a limit of `files_max` open segments (at least one).
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, files_max: usize) -> Self {
@@ -123,6 +135,7 @@ impl FileLimitedDisk {
             clock: Mutex::default(),
             spares: None,
             evictions: AtomicU64::new(0),
+            overdraft: Arc::default(),
         }
     }
 
@@ -139,6 +152,7 @@ impl FileLimitedDisk {
             self.evictions.fetch_add(1, Ordering::Relaxed);
         }
         evicted.close();
+        evicted.hold_until_closed(&self.overdraft);
     }
 }
 
@@ -180,6 +194,10 @@ impl DiskWrapper for FileLimitedDisk {
     }
     fn take_segment_evictions(&self) -> u64 {
         self.evictions.swap(0, Ordering::Relaxed)
+    }
+    fn reader_descriptors_left(&self) -> usize {
+        let kept_open = Arc::strong_count(&self.overdraft) - 1;
+        Self::overdraft_max(self.files_max).saturating_sub(kept_open)
     }
 }
 

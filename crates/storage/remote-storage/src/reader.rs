@@ -119,6 +119,22 @@ impl RemoteRecords {
         self.0.retain(|slice| !slice.is_empty());
     }
 
+    /// Returns the offset after the last whole batch, if there is one.
+    #[must_use]
+    pub fn end_offset(&self) -> Option<Offset> {
+        let len = self.len();
+        let mut position = 0;
+        let mut end = None;
+
+        while let Some(header) = self.header_at(position)
+            && position + header.size <= len
+        {
+            position += header.size;
+            end = end.max(Some(header.next_offset()));
+        }
+        end
+    }
+
     fn header_at(&self, position: usize) -> Option<BatchHeader> {
         let mut raw = [0; BATCH_OVERHEAD];
         let len = self.read_at(position, &mut raw);

@@ -6,5 +6,5 @@ pub(crate) mod fetch;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
-mod record_sets;
+pub(crate) mod record_sets;
 pub(crate) mod replicate;

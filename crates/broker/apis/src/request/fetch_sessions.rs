@@ -17,6 +17,7 @@ use replication::{
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use telemetry::HardLimit;
 use types::{ErrorCode, SeededRng};
 
@@ -72,6 +73,8 @@ pub(crate) enum SessionUse {
         is_full: bool,
         /// Whether the session has partitions that the request does not read.
         has_idle_partitions: bool,
+        /// A limit on the request's wait, besides its own.
+        wait_max: Option<Duration>,
         shared: Arc<SharedSession>,
     },
 }
@@ -119,6 +122,17 @@ impl SessionUse {
                 has_idle_partitions,
                 ..
             } => *has_idle_partitions,
+        }
+    }
+
+    /// Returns for how long a request that asks for `requested_ms` waits for records.
+    pub(crate) fn wait_ms(&self, requested_ms: i32) -> i32 {
+        match self {
+            Self::InSession {
+                wait_max: Some(wait_max),
+                ..
+            } => requested_ms.min(i32::try_from(wait_max.as_millis()).unwrap_or(i32::MAX)),
+            Self::InSession { .. } | Self::Sessionless(_) | Self::Remembered { .. } => requested_ms,
         }
     }
 
@@ -259,6 +273,7 @@ fn start_incremental_fetch(
     let previous_count = state.partition_count();
     let removed = state.update(request)?;
     let epoch = state.epoch();
+    let wait_max = state.wait_max(now);
     let partition_count = state.partition_count();
 
     if partition_count == 0 {
@@ -285,6 +300,7 @@ fn start_incremental_fetch(
         epoch,
         is_full: false,
         has_idle_partitions: to_read.len() < partition_count,
+        wait_max,
         shared,
     };
     Ok(StartedFetch {
@@ -336,6 +352,7 @@ fn start_full_fetch(
         id,
         epoch,
         is_full: true,
+        wait_max: None,
         has_idle_partitions: false,
         shared,
     };

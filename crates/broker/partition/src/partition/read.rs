@@ -109,6 +109,15 @@ impl ReadOutcome {
             (None, None) => 0,
         }
     }
+
+    /// Returns whether the reader could have further records now, but for a size limit or the end of a segment.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        match &self.slice {
+            Some(slice) => slice.reached_offset.is_none(),
+            None => self.has_omitted_records,
+        }
+    }
 }
 
 impl LockedPartitionState {
@@ -250,7 +259,11 @@ impl super::PartitionGuard<'_> {
         // Most reads find nothing new, and need no file.
         let is_at_end =
             (upper.max(self.log.log_start())..=self.log.log_end()).contains(&request.offset);
-        if is_at_end {
+        // Nor does a response that is full.
+        outcome.has_omitted_records = request.bytes_max == 0
+            && !request.min_one_batch
+            && (self.log.log_start()..upper).contains(&request.offset);
+        if is_at_end || outcome.has_omitted_records {
             if request.isolation == Isolation::ReadCommitted {
                 outcome.aborted = Some(Vec::new());
             }
@@ -292,8 +305,30 @@ impl super::PartitionGuard<'_> {
         let known = offsets.start..self.end_of_known_outcomes(offsets)?;
 
         let slice = self.read_log(known.clone(), request.bytes_max, request.min_one_batch)?;
-        let aborted = self.aborted_transactions(known)?;
+        let returned = self.offsets_in(&slice, known)?;
+        let aborted = self.aborted_transactions(returned)?;
         Ok((slice, aborted))
+    }
+
+    /// Narrows `offsets` to the whole batches of `slice`, so that a replay does not list every later abort again and
+    /// again. That reads a few headers, so it is skipped if there is no abort to list.
+    fn offsets_in(
+        &mut self,
+        slice: &SegmentSlice,
+        offsets: Range<Offset>,
+    ) -> Result<Range<Offset>, ApiError> {
+        let is_partial = slice.len > 0 && slice.reached_offset.is_none();
+        if !is_partial || !self.log.has_aborted_from(offsets.start) {
+            return Ok(offsets);
+        }
+
+        // No checksum covers a base offset, and the reader finds any damage, so the wider range is always safe.
+        let end = match self.log.last_whole_batch(slice, slice.len) {
+            Ok(Some((_, last))) if offsets.contains(&last.last_offset()) => last.next_offset(),
+            Ok(_) | Err(ReadError::Corrupt(_)) => offsets.end,
+            Err(error) => return Err(map_read_error(error)),
+        };
+        Ok(offsets.start..end)
     }
 
     /// Returns the end of `offsets`, or the start of the first transaction in them that a missing segment interrupts.

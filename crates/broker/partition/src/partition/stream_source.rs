@@ -56,6 +56,8 @@ pub struct FrameLimits {
     pub frame_bytes: usize,
     /// The limit of one range.
     pub range_bytes: usize,
+    /// The limit on the number of ranges, each of which keeps a segment open.
+    pub range_count: usize,
 }
 
 /// The contents of a frame, in the order in which the follower applies them.
@@ -229,12 +231,7 @@ impl StreamSource {
 
         let bytes_left = limits.frame_bytes.saturating_sub(self.entries.len());
         let ranges = MutexGuard::unlocked(&mut sender, || {
-            self.read_ranges(
-                start.unread_count,
-                bytes_left,
-                limits.range_bytes,
-                is_throttled,
-            )
+            self.read_ranges(start.unread_count, bytes_left, limits, is_throttled)
         });
 
         let is_empty = self.entries.is_empty() && ranges.is_empty() && start.released.is_empty();
@@ -250,17 +247,21 @@ impl StreamSource {
         }))
     }
 
-    /// Reads up to `count` unread partitions, until `bytes_left` are used.
+    /// Reads up to `count` unread partitions, until `bytes_left` are used or the frame has all ranges that it may.
     fn read_ranges(
         &self,
         count: usize,
         mut bytes_left: usize,
-        range_bytes: usize,
+        limits: FrameLimits,
         is_throttled: impl Fn(&Partition) -> bool,
     ) -> Vec<StreamRange> {
         let mut ranges = Vec::new();
 
         for _ in 0..count {
+            if ranges.len() == limits.range_count {
+                break;
+            }
+
             let mut sender = self.stream.lock();
             let Some((key, streamed)) = sender.next_unread() else {
                 continue;
@@ -279,7 +280,7 @@ impl StreamSource {
 
             // KIP-74: the first range has a batch even if that exceeds the limits.
             let limit = RangeLimit {
-                bytes: bytes_left.min(range_bytes),
+                bytes: bytes_left.min(limits.range_bytes),
                 has_one_batch: ranges.is_empty(),
             };
             let Ok(range) = partition.read_for_stream(&self.stream, key, limit) else {

@@ -1,3 +1,4 @@
+mod aborted_lists;
 mod background_syncs;
 mod base_offsets;
 mod commit_batching;

@@ -240,3 +240,35 @@ fn drained_partition_is_not_read_again_when_the_consumer_moves_to_its_end() {
     assert_eq!(fetch(&mut session, next), [1, 2, 3]);
     assert_eq!(indexes(&session.activate(&[0])), [0]);
 }
+
+/// Applies `request` at `millis`, and returns the limit on its wait in milliseconds.
+fn wait_ms(session: &mut FetchSession, request: SessionRequest, millis: i64) -> Option<u128> {
+    session.update(request).unwrap();
+    let now = types::MonotonicTime(0).plus_millis(millis);
+    session.wait_max(now).map(|wait| wait.as_millis())
+}
+
+#[test]
+fn wait_is_short_while_a_consumer_buffers_a_partition() {
+    let mut session = open_session(3, IDLE);
+    assert_eq!(wait_ms(&mut session, request(1, &[0], &[2]), 0), None);
+    session.record_response(0, WITH_RECORDS);
+
+    assert_eq!(wait_ms(&mut session, request(2, &[], &[0]), 100), Some(2));
+    assert_eq!(wait_ms(&mut session, request(3, &[], &[]), 140), Some(10));
+    assert_eq!(wait_ms(&mut session, request(4, &[0], &[]), 150), None);
+}
+
+#[test]
+fn paused_consumer_soon_waits_in_full() {
+    let mut session = open_session(2, WITH_RECORDS);
+    let mut wait = wait_ms(&mut session, request(1, &[], &[0]), 0).unwrap();
+    let mut millis = 0;
+
+    while wait < 500 {
+        millis += i64::try_from(wait).unwrap();
+        let next = request(session.epoch(), &[], &[]);
+        wait = wait_ms(&mut session, next, millis).unwrap();
+    }
+    assert!(session.epoch() < 35, "{} fetches", session.epoch());
+}

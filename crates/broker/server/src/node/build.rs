@@ -18,17 +18,21 @@ use apis::api::{DelayedFollowerFetches, FetchSessions};
 use apis::authentication::{Authentication, token_key};
 use apis::request::client_telemetry::ClientTelemetryStore;
 use apis::request::refused_batches::RefusedBatches;
+use apis::request::response_room::ResponseResources;
 use apis::request::sample_history::SampleHistory;
 use config::{Listener, NodeConfig, keys};
 use controller::{Controller, DelegationTokenConfig, LogReport, Settings};
 use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress, SharedLogDir};
 use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
-use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
+use network::{
+    ConnectionQuotas, ListenerOptions, RequestMemory, ResponseMemory, SocketPeerTransport,
+};
 use node_context::{
     ClusterClock, HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage,
 };
 use parking_lot::Mutex;
 use partition::{PartitionRegistry, Preloader, ReplicaManager};
+use partition_log::FileLimitedDisk;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{
     self as registration, BrokerRegistrationRequest,
@@ -174,6 +178,7 @@ fn assemble_node(
         &parts.metrics,
         &connection_quotas,
         &parts.request_memory,
+        &parts.response_memory,
     )?;
 
     let registration = build_registration(config, &dirs, &addresses, incarnation);
@@ -208,6 +213,7 @@ enum InitialState {
 /// The subsystems that exist before the broker registers. Each is dropped before those that it was built from.
 struct Subsystems {
     request_memory: Arc<RequestMemory>,
+    response_memory: Arc<ResponseMemory>,
     controller: ControllerClient,
     quorum: Arc<MetadataQuorum>,
     policies: MetadataDerivedSettings,
@@ -273,6 +279,8 @@ impl Subsystems {
 
         Ok(Self {
             request_memory: RequestMemory::new(config.request_memory_bytes),
+            // The limit for partially received requests is also that for unsent responses.
+            response_memory: ResponseMemory::new(config.request_memory_bytes),
             controller: build_controller_link(&quorum, clock, &partitions, &peers),
             quorum,
             policies,
@@ -348,6 +356,10 @@ impl Subsystems {
             authorization: self.policies.authorization,
             throttle: self.policies.throttle,
             request_memory: self.request_memory,
+            response_resources: ResponseResources::new(
+                self.response_memory,
+                Arc::clone(&environment.disk),
+            ),
             sessions,
             delayed_follower_fetches: DelayedFollowerFetches::default(),
             client_telemetry: client_telemetry_store(config),
@@ -578,10 +590,8 @@ fn bind_listeners(
     metrics: &Arc<Metrics>,
     quotas: &Arc<ConnectionQuotas>,
     request_memory: &Arc<RequestMemory>,
+    response_memory: &Arc<ResponseMemory>,
 ) -> Result<(BoundListeners, Vec<network::Listener>), StartError> {
-    // Use the request memory limit as the limit for buffered responses too.
-    let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
-
     let mut addresses = Vec::new();
     let mut sockets = Vec::new();
     for listener in &config.listeners {
@@ -589,7 +599,7 @@ fn bind_listeners(
         configure_from_node(config, listener, network, &mut options);
         options.tls = authentication.tls(&listener.name);
         options.request_memory = Arc::clone(request_memory);
-        options.response_memory = Arc::clone(&reply_memory);
+        options.response_memory = Arc::clone(response_memory);
         options.observer = Arc::new(ConnectionMetrics::new(metrics, &listener.name));
 
         let resolved = resolve_bind_address(listener)?;
@@ -613,7 +623,8 @@ fn configure_from_node(
 ) {
     sockets::configure_listener(config, listener, options);
     if matches!(network, NetworkMode::Sockets) {
-        options.segment_descriptors = partition_log::segments_open_max();
+        options.segment_descriptors =
+            FileLimitedDisk::descriptors_for(partition_log::segments_open_max());
     }
 
     let backlog = config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE);

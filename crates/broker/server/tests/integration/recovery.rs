@@ -19,6 +19,7 @@ mod metadata_log;
 mod pipelining;
 mod quorum_follower;
 mod refused_batches;
+mod response_sizes;
 mod strays;
 
 use config::{NodeConfig, Properties};

@@ -58,12 +58,15 @@ struct FileState {
     /// Whether [`OpenFile::close`] was called while readers remained. If so, the file is closed when the last reader is
     /// dropped.
     is_closing: bool,
+    /// See [`OpenFile::hold_until_closed`].
+    token: Option<Arc<()>>,
 }
 
 impl FileState {
     /// Detaches the descriptor, which the caller closes after it has released the lock.
     fn take_file(&mut self) -> Option<Arc<dyn DiskFile>> {
         self.tail = None;
+        self.token = None;
         self.file.take()
     }
 
@@ -122,6 +125,7 @@ impl OpenFile {
             write_failure: None,
             reader_count: 0,
             is_closing: false,
+            token: None,
         };
         Arc::new(OpenFile {
             state: Mutex::new(state),
@@ -205,6 +209,14 @@ impl OpenFile {
 
         self.write_tail_or_fail_log_dir();
         self.release_reader();
+    }
+
+    /// Keeps a clone of `token` for as long as the file is open, so that the token's owner can count such files.
+    pub(crate) fn hold_until_closed(&self, token: &Arc<()>) {
+        let mut state = self.lock_state();
+        if state.file.is_some() {
+            state.token = Some(Arc::clone(token));
+        }
     }
 
     fn release_reader(&self) {

@@ -91,6 +91,10 @@ pub trait DiskWrapper: Send + Sync + Debug {
     fn take_segment_evictions(&self) -> u64 {
         self.inner_disk().take_segment_evictions()
     }
+    /// Delegates to the wrapped disk by default.
+    fn reader_descriptors_left(&self) -> usize {
+        self.inner_disk().reader_descriptors_left()
+    }
 }
 
 impl<T: DiskWrapper> Disk for T {
@@ -147,6 +151,9 @@ impl<T: DiskWrapper> Disk for T {
     }
     fn take_segment_evictions(&self) -> u64 {
         DiskWrapper::take_segment_evictions(self)
+    }
+    fn reader_descriptors_left(&self) -> usize {
+        DiskWrapper::reader_descriptors_left(self)
     }
 }
 

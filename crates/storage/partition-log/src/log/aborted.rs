@@ -42,6 +42,13 @@ impl Log {
         Ok(overlapping)
     }
 
+    /// Returns whether any transaction was aborted in the segment that contains `from`, or in a later one.
+    #[must_use]
+    pub fn has_aborted_from(&self, from: Offset) -> bool {
+        let first = self.segment_index_for(from);
+        self.segments[first..].iter().any(Segment::has_aborted)
+    }
+
     /// Returns the contents of a segment's transaction index. Fails with `NotFound` if entries are missing or corrupt,
     /// which reopening the log repairs.
     pub(super) fn read_txn_index_file(&self, segment: &Segment) -> Result<Vec<u8>, DiskError> {

@@ -3,6 +3,7 @@
 use super::{acl_resource, loggers};
 use crate::Broker;
 use crate::request::caller::Caller;
+use crate::request::item_limit::check_item_count;
 use authorizer::Operation;
 use config::{ConfigEntry, ConfigSource, ConfigType, Synonym};
 use metadata::MetadataImage;
@@ -28,13 +29,25 @@ pub(crate) mod resource {
     pub(crate) const GROUP: i8 = 32;
 }
 
+/// A response takes about 300 bytes of memory for each config. It has room for those of all topics, and for this many
+/// more, which is enough for thousands of groups.
+const EXTRA_CONFIGS_MAX: usize = 100_000;
+/// More than the configs of any topic.
+const CONFIGS_PER_TOPIC: usize = 80;
+
 /// Responds with the configs of each requested resource, or with its error.
 pub(crate) fn handle(
     broker: &Broker,
     caller: &Caller,
     request: &DescribeConfigsRequest<'_>,
 ) -> Reply {
-    let mut results = Vec::new();
+    if let Err(reason) = check_item_count(&broker.context.metrics.limits, request.resources.len()) {
+        return Reply::Close(reason.into());
+    }
+
+    let topic_count = broker.context.image().topics().len();
+    let mut configs_left = EXTRA_CONFIGS_MAX + CONFIGS_PER_TOPIC * topic_count;
+    let mut results = Vec::with_capacity(request.resources.len());
 
     for resource in &request.resources {
         let mut result = DescribeConfigsResult {
@@ -43,8 +56,20 @@ pub(crate) fn handle(
             ..DescribeConfigsResult::default()
         };
 
-        match describe_resource_configs(broker, caller, request, resource) {
-            Ok(configs) => result.configs = configs,
+        let described = if configs_left == 0 {
+            Err(ApiError::new(
+                ErrorCode::InvalidRequest,
+                "the response is full: describe fewer resources at a time",
+            ))
+        } else {
+            describe_resource_configs(broker, caller, request, resource)
+        };
+
+        match described {
+            Ok(configs) => {
+                configs_left = configs_left.saturating_sub(configs.len());
+                result.configs = configs;
+            }
             Err(error) => {
                 result.error_code = error.code.code();
                 result.error_message = Some(error.message);
@@ -85,7 +110,11 @@ fn describe_resource_configs(
     let described = entries
         .into_iter()
         .map(|entry| to_described_config(request, entry));
-    Ok(described.collect())
+    let mut described: Vec<_> = described.collect();
+
+    // It may have taken over the allocation of all configs.
+    described.shrink_to_fit();
+    Ok(described)
 }
 
 /// Returns the status of this broker's object store, for `thalweg doctor`. The entry must be requested by name, so

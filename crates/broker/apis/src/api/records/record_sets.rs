@@ -1,5 +1,6 @@
 //! The record sets of a response. Each is either copied, or sent from its file.
 
+use crate::request::response_room::Copying;
 use log_dirs::SegmentFile;
 use network::{FileRange, ProtocolError};
 use partition_log::SegmentSlice;
@@ -7,39 +8,36 @@ use protocol::wire::Records;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Records up to this size are copied from a file, which is cheaper than a separate system call to send them.
-const MAX_COPIED_FILE_BYTES: usize = 8 * 1024;
-
 /// The record sets of one response, in its order.
-pub(super) struct RecordSets<'b> {
+pub(crate) struct RecordSets<'b> {
     /// The space for the copies that are still to come.
     free: &'b mut [u8],
     files: Vec<FileRange>,
-}
-
-/// Returns whether `slice` is copied. To send one that is in memory from its file, it would have to be written first.
-fn is_copied(slice: &SegmentSlice) -> bool {
-    slice.len <= MAX_COPIED_FILE_BYTES || slice.is_in_tail
+    copying: Copying,
 }
 
 impl<'b> RecordSets<'b> {
     /// Returns a buffer for the copies of `slices`.
-    pub(super) fn buffer_for<'s>(slices: impl Iterator<Item = &'s SegmentSlice>) -> Vec<u8> {
-        let copied = slices.filter(|slice| is_copied(slice));
+    pub(crate) fn buffer_for<'s>(
+        slices: impl Iterator<Item = &'s SegmentSlice>,
+        copying: Copying,
+    ) -> Vec<u8> {
+        let copied = slices.filter(|slice| copying.includes(slice));
 
         vec![0; copied.map(|slice| slice.len).sum()]
     }
 
-    pub(super) fn new(buffer: &'b mut [u8]) -> Self {
+    pub(crate) fn new(buffer: &'b mut [u8], copying: Copying) -> Self {
         Self {
             free: buffer,
             files: Vec::new(),
+            copying,
         }
     }
 
     /// Adds one of the slices for which the buffer was made.
-    pub(super) fn add_slice(&mut self, slice: SegmentSlice) -> Result<Records<'b>, ProtocolError> {
-        let is_copied = is_copied(&slice);
+    pub(crate) fn add_slice(&mut self, slice: SegmentSlice) -> Result<Records<'b>, ProtocolError> {
+        let is_copied = self.copying.includes(&slice);
         let SegmentSlice {
             file,
             position,
@@ -74,7 +72,7 @@ impl<'b> RecordSets<'b> {
         Ok(Records::Bytes(Cow::Borrowed(&copy[..bytes_read])))
     }
 
-    pub(super) fn add_file(&mut self, range: FileRange) -> Records<'b> {
+    pub(crate) fn add_file(&mut self, range: FileRange) -> Records<'b> {
         let records = Records::FileRegionLen(range.len);
 
         self.files.push(range);
@@ -82,7 +80,7 @@ impl<'b> RecordSets<'b> {
     }
 
     /// Returns the records that were not copied.
-    pub(super) fn into_files(self) -> Vec<FileRange> {
+    pub(crate) fn into_files(self) -> Vec<FileRange> {
         self.files
     }
 }

@@ -6,6 +6,7 @@
 use super::record_sets::RecordSets;
 use crate::Broker;
 use crate::request::caller::Caller;
+use crate::request::response_room::Copying;
 use crate::request::session::Session;
 use config::keys;
 use network::{ConnectionContext, OutgoingResponse, ProtocolError, Reply};
@@ -79,6 +80,7 @@ fn accept(
     let limits = FrameLimits {
         frame_bytes: bytes(request.max_bytes),
         range_bytes: bytes(request.partition_max_bytes),
+        range_count: usize::MAX,
     };
 
     if sequence == 0 {
@@ -193,12 +195,19 @@ impl FrameRequest {
         let follower = source.follower().node;
         let is_throttled = |partition: &Partition| self.is_throttled(partition, follower, now);
 
-        match source.next_frame(now, self.limits, is_due, is_throttled) {
+        let room = self.broker.response_resources.follower_room();
+        let limits = FrameLimits {
+            frame_bytes: self.limits.frame_bytes.min(room.read_bytes_max()),
+            range_count: room.segments_left(),
+            ..self.limits
+        };
+
+        match source.next_frame(now, limits, is_due, is_throttled) {
             Ok(frame) => {
                 let frame = frame?;
                 self.caller
                     .trace(|trace| trace.enter_at(RequestPhase::Process, now));
-                Some(self.encode(frame))
+                Some(self.encode(frame, room.copying()))
             }
             Err(_) => {
                 let response = ReplicateResponse {
@@ -228,9 +237,14 @@ impl FrameRequest {
             .is_some()
     }
 
-    fn encode(&self, frame: Frame<'_>) -> Result<OutgoingResponse, ProtocolError> {
-        let mut copies = RecordSets::buffer_for(frame.ranges.iter().map(|range| &range.slice));
-        let mut record_sets = RecordSets::new(&mut copies);
+    fn encode(
+        &self,
+        frame: Frame<'_>,
+        copying: Copying,
+    ) -> Result<OutgoingResponse, ProtocolError> {
+        let slices = frame.ranges.iter().map(|range| &range.slice);
+        let mut copies = RecordSets::buffer_for(slices, copying);
+        let mut record_sets = RecordSets::new(&mut copies, copying);
 
         let mut ranges = Vec::with_capacity(frame.ranges.len());
         for range in frame.ranges {

@@ -283,7 +283,7 @@ fn acquire_request(request: &ShareFetchRequest<'_>, member: Arc<str>) -> Acquire
     }
 }
 
-/// Returns the partitions in the share session. The order is rotated on each request, so that no partition is starved.
+/// Returns the partitions in the share session, in the order in which this request reads them.
 fn session_partitions(
     broker: &Arc<Broker>,
     cx: &mut ConnectionContext<Session>,
@@ -313,16 +313,9 @@ fn session_partitions(
     }
 
     let forgotten = forgotten_partitions(request);
-    let mut partitions = share_partitions
+    share_partitions
         .sessions()
-        .update_partitions(group, member, epoch, &requested, &forgotten)?;
-
-    if !partitions.is_empty() {
-        let rotation = usize::try_from(epoch).unwrap_or(0) % partitions.len();
-        partitions.rotate_left(rotation);
-    }
-
-    Ok(partitions)
+        .update_partitions(group, member, epoch, &requested, &forgotten)
 }
 
 fn requested_partitions(request: &ShareFetchRequest<'_>) -> Vec<TopicIdPartition> {
@@ -398,7 +391,8 @@ async fn wait_for_records(
 
         let may_read_remote = may_read_remote(&remote_reads, is_expired);
         let acquirer = RecordAcquirer::new(&broker.coordinators, plan, &remote_reads);
-        let attempt = acquirer.acquire(is_expired, may_read_remote);
+        let room = broker.response_resources.client_room();
+        let attempt = acquirer.acquire(room, is_expired, may_read_remote);
         if let Some(missing) = attempt.required_remote_read {
             // This attempt acquired no records, so the member holds no locks while it waits for the remote read.
             remote_reads.push(tiered::fetch_remote(broker, caller, plan, missing).await);

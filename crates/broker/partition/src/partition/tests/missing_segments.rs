@@ -17,7 +17,7 @@ const ABORTED_RECORD: Offset = Offset(1);
 const ABORT_MARKER: Offset = Offset(2);
 const AFTER_MARKER: Offset = Offset(3);
 
-fn transactional_batch(base_sequence: i32) -> Vec<u8> {
+pub(super) fn transactional_batch(base_sequence: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: PRODUCER.0,
         producer_epoch: PRODUCER.1,
@@ -29,7 +29,7 @@ fn transactional_batch(base_sequence: i32) -> Vec<u8> {
     builder.build()
 }
 
-fn append_marker(partition: &Arc<Partition>, outcome: TransactionOutcome) {
+pub(super) fn append_marker(partition: &Arc<Partition>, outcome: TransactionOutcome) {
     let end = TransactionEnd {
         transaction: PRODUCER,
         outcome,

@@ -17,6 +17,7 @@ const FOLLOWER: FollowerIdentity = FollowerIdentity {
     broker_epoch: BrokerEpoch(1),
 };
 const LIMITS: FrameLimits = FrameLimits {
+    range_count: usize::MAX,
     frame_bytes: 1 << 20,
     range_bytes: 1 << 20,
 };

@@ -2,6 +2,7 @@
 
 use crate::Broker;
 use crate::api::records::fetch::plan::{ClientLocation, FetchPlan, FetchTarget};
+use crate::request::response_room::{Copying, ResponseRoom};
 use config::keys;
 use partition::keys::partition_key;
 use partition::partition::{FollowerFetch, Partition, ReadOutcome, ReadRequest, ReadWatch};
@@ -23,6 +24,12 @@ pub(crate) struct FetchAttempt {
     pub(super) has_unsynced_records: bool,
     /// Whether some requested records exist only in tiered storage.
     pub(super) is_tiered: bool,
+    /// Whether a partition has further records that are not in the response. Waiting would not add those.
+    has_backlog: bool,
+    /// Which records the response must copy.
+    pub(super) copying: Copying,
+    /// The memory that is left for records from tiered storage, in bytes.
+    pub(super) memory_bytes: usize,
 }
 
 impl FetchAttempt {
@@ -35,7 +42,7 @@ impl FetchAttempt {
         changed: &[usize],
     ) -> FetchAttempt {
         let mut attempt = FetchAttempt::default();
-        let reader = PartitionReader::new(broker, plan);
+        let mut reader = PartitionReader::new(broker, plan);
         outcomes.reserve_exact(plan.targets.len() - outcomes.len());
 
         for (position, target) in plan.targets.iter().enumerate() {
@@ -54,6 +61,8 @@ impl FetchAttempt {
         }
 
         attempt.outcomes = outcomes;
+        attempt.copying = reader.room.copying();
+        attempt.memory_bytes = reader.room.memory_bytes();
         attempt
     }
 
@@ -71,6 +80,7 @@ impl FetchAttempt {
                     read.diverging.is_some() || read.preferred_read_replica.is_some();
                 self.has_unsynced_records |= read.has_unsynced_records;
                 self.is_tiered |= read.is_tiered;
+                self.has_backlog |= read.has_backlog();
             }
 
             // As in Kafka, an unknown topic does not complete a consumer's fetch early. The fetch wait time is a
@@ -85,6 +95,11 @@ impl FetchAttempt {
     /// Returns whether the fetch has no reason to wait any longer.
     pub(super) fn can_complete(&self, plan: &FetchPlan) -> bool {
         if self.must_respond_now || self.bytes >= plan.bytes_min {
+            return true;
+        }
+
+        // A fetch that waits keeps its segments open.
+        if self.bytes > 0 && (self.has_backlog || self.copying == Copying::All) {
             return true;
         }
 
@@ -113,13 +128,21 @@ pub(super) struct PartitionReader<'a> {
     pub(super) broker: &'a Broker,
     pub(super) plan: &'a FetchPlan,
     pub(super) now: MonotonicTime,
+    room: ResponseRoom<'a>,
 }
 
 impl<'a> PartitionReader<'a> {
     pub(super) fn new(broker: &'a Broker, plan: &'a FetchPlan) -> Self {
+        let room = if plan.is_replica {
+            broker.response_resources.follower_room()
+        } else {
+            broker.response_resources.client_room()
+        };
+
         Self {
             broker,
             plan,
+            room,
             now: broker.context.clock.monotonic(),
         }
     }
@@ -127,7 +150,7 @@ impl<'a> PartitionReader<'a> {
     /// Reads one partition. `bytes_read` is the size of the records that earlier partitions have contributed. A
     /// consumer that has a nearer replica is referred to it instead of getting records.
     pub(super) fn read(
-        &self,
+        &mut self,
         target: &FetchTarget,
         bytes_read: usize,
     ) -> Result<ReadOutcome, ApiError> {
@@ -152,6 +175,9 @@ impl<'a> PartitionReader<'a> {
             });
         }
 
+        if let Some(slice) = &read.slice {
+            self.room.take(slice);
+        }
         if is_paused && let Some(follower) = self.plan.follower {
             partition.on_follower_paused(follower);
         }
@@ -216,7 +242,7 @@ impl<'a> PartitionReader<'a> {
         )
     }
 
-    /// Returns the read of one partition within the fetch's own size limits.
+    /// Returns the read of one partition within the size limits of the fetch and of its response.
     pub(super) fn read_request(&self, target: &FetchTarget, bytes_read: usize) -> ReadRequest {
         let plan = self.plan;
         let bytes_left = plan.bytes_max.saturating_sub(bytes_read);
@@ -229,7 +255,9 @@ impl<'a> PartitionReader<'a> {
 
         ReadRequest {
             offset: target.offset,
-            bytes_max: bytes_left.min(target.bytes_max),
+            bytes_max: bytes_left
+                .min(target.bytes_max)
+                .min(self.room.read_bytes_max()),
             // KIP-74: the first batch is returned even if it exceeds the limits, so that no consumer gets stuck.
             min_one_batch: bytes_read == 0,
             isolation: plan.isolation,

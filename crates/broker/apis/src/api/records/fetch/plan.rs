@@ -181,11 +181,11 @@ impl FetchPlan {
         Ok(FetchPlan {
             session_partitions_unchanged: session.is_incremental() && request.topics.is_empty(),
             is_replica,
+            max_wait_ms: session.wait_ms(request.max_wait_ms),
             session,
             targets: targets.collect(),
             bytes_min,
             bytes_max,
-            max_wait_ms: request.max_wait_ms,
             isolation,
             follower,
             offers_stream: is_replica && request.unknown_tags.get(REPLICATION_STREAM_TAG).is_some(),

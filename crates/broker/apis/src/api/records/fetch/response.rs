@@ -53,9 +53,10 @@ pub(super) fn encode(
         .iter()
         .flatten()
         .filter_map(|read| read.slice.as_ref());
-    let mut copies = RecordSets::buffer_for(slices);
+    let mut copies = RecordSets::buffer_for(slices, attempt.copying);
+    let record_sets = RecordSets::new(&mut copies, attempt.copying);
 
-    let mut builder = ResponseBuilder::new(broker, caller, plan, RecordSets::new(&mut copies));
+    let mut builder = ResponseBuilder::new(broker, caller, plan, record_sets);
     match &plan.session {
         SessionUse::Remembered { last, .. } => {
             builder.add_listed_partitions(&mut last.partitions.borrow_mut(), attempt)?;

@@ -64,7 +64,8 @@ fn start_remote_reads(
     plan: &FetchPlan,
     attempt: &FetchAttempt,
 ) -> Vec<(usize, PendingRemoteFetch)> {
-    let mut bytes_left = plan.bytes_max.saturating_sub(attempt.bytes);
+    let requested_bytes = plan.bytes_max.saturating_sub(attempt.bytes);
+    let mut bytes_left = requested_bytes.min(attempt.memory_bytes);
     let mut reads = Vec::new();
 
     for (position, target) in plan.targets.iter().enumerate() {

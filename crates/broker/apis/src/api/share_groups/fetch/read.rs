@@ -3,6 +3,7 @@
 use super::tiered::RemoteRead;
 use crate::api::share_groups::NO_WAKEUP;
 use crate::api::share_groups::fetch::plan::{ShareFetchPlan, ShareFetchTarget};
+use crate::request::response_room::{Copying, ResponseRoom};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::HostedSharePartition;
 use partition::partition::{ReadOutcome, ReadRequest};
@@ -102,6 +103,8 @@ pub(super) struct AcquireAttempt {
     /// The partition and offset whose records must be fetched from tiered storage before anything is acquired.
     pub(super) required_remote_read: Option<(TopicIdPartition, i64)>,
     pub(super) bytes: usize,
+    /// Which records the response must copy.
+    pub(super) copying: Copying,
 }
 
 impl AcquireAttempt {
@@ -125,9 +128,10 @@ impl AcquireAttempt {
 
         let has_nothing_to_read = unknown_partition_count == plan.targets.len();
         let wants_no_records = plan.acquire_request.records_max <= 0;
-        let has_enough_bytes = self.bytes >= plan.bytes_min.max(1);
+        // Acquired records are locked, so they must be delivered even if a limit has left fewer than `min_bytes`.
+        let has_acquired = self.bytes > 0;
 
-        has_nothing_to_read || wants_no_records || has_enough_bytes
+        has_nothing_to_read || wants_no_records || has_acquired
     }
 }
 
@@ -181,12 +185,18 @@ impl<'a> RecordAcquirer<'a> {
     /// `is_expired` means that the request's wait time has expired. Before then, nothing is acquired unless `min_bytes`
     /// are available, because the member would hold the record locks while waiting for more.
     /// If `may_read_remote` is set, stops at a partition whose next records exist only in tiered storage.
-    pub(super) fn acquire(&self, is_expired: bool, may_read_remote: bool) -> AcquireAttempt {
+    pub(super) fn acquire(
+        &self,
+        mut room: ResponseRoom<'_>,
+        is_expired: bool,
+        may_read_remote: bool,
+    ) -> AcquireAttempt {
         let plan = self.plan;
         let mut attempt = AcquireAttempt {
             outcomes: Vec::with_capacity(plan.targets.len()),
             required_remote_read: None,
             bytes: 0,
+            copying: room.copying(),
         };
 
         let must_wait =
@@ -201,8 +211,19 @@ impl<'a> RecordAcquirer<'a> {
         let metrics = &self.coordinators.context.metrics.share_groups;
         let mut request = plan.acquire_request.clone();
         for target in &plan.targets {
-            let outcome = self.acquire_from(target, &request, attempt.bytes);
+            // The response's first batch is returned even if it exceeds the limit, so that the member never gets stuck.
+            let bytes_left = plan.bytes_max.saturating_sub(attempt.bytes);
+            let limit = ReadLimit {
+                bytes_max: bytes_left.min(room.read_bytes_max()),
+                min_one_batch: attempt.bytes == 0,
+            };
+
+            let outcome = self.acquire_from(target, &request, limit);
             if let Ok(Some(batches)) = &outcome {
+                if let BatchSource::Local(slice) = &batches.source {
+                    room.take(slice);
+                }
+
                 let record_count = batches.record_count();
                 attempt.bytes += batches.source.len();
                 request.records_max -= record_count;
@@ -244,8 +265,8 @@ impl<'a> RecordAcquirer<'a> {
             .read(share_partition, from, plan.bytes_min, false)
             .ok()?;
 
-        // If the records are in tiered storage, assume that there are enough of them to satisfy `min_bytes`.
-        if read.is_tiered {
+        // Waiting adds nothing to a read that a segment's end or a large batch has cut short.
+        if read.is_tiered || read.has_backlog() {
             return Some(plan.bytes_min);
         }
 
@@ -291,24 +312,17 @@ impl<'a> RecordAcquirer<'a> {
         })
     }
 
-    /// Acquires records from one partition. `bytes_acquired` is the size of the batches from earlier partitions.
+    /// Acquires records from one partition.
     fn acquire_from(
         &self,
         target: &ShareFetchTarget,
         request: &AcquireRequest,
-        bytes_acquired: usize,
+        limit: ReadLimit,
     ) -> Result<Option<AcquiredBatches>, ApiError> {
         let share_partition = target.share_partition.as_ref().map_err(Clone::clone)?;
-        let bytes_left = self.plan.bytes_max.saturating_sub(bytes_acquired);
-        if request.records_max <= 0 || bytes_left == 0 {
+        if request.records_max <= 0 || limit.bytes_max == 0 {
             return Ok(None);
         }
-
-        // The response's first batch is returned even if it exceeds the limit, so that the member never gets stuck.
-        let limit = ReadLimit {
-            bytes_max: bytes_left,
-            min_one_batch: bytes_acquired == 0,
-        };
 
         for _ in 0..MAX_READS_PER_PARTITION {
             match self.read_and_acquire(target.topic_partition, share_partition, request, limit)? {

@@ -2,11 +2,11 @@
 //! acknowledgements.
 
 use super::read::{AcquireAttempt, AcquiredBatches, BatchSource};
+use crate::api::records::record_sets::RecordSets;
 use crate::api::share_groups::acknowledgements::AcknowledgeResults;
 use crate::api::share_groups::fetch::plan::{ShareFetchPlan, ShareFetchTarget};
 use crate::request::caller::Caller;
-use log_dirs::SegmentFile;
-use network::{FileRange, OutgoingResponse, ProtocolError};
+use network::{OutgoingResponse, ProtocolError};
 use node_context::NodeContext;
 use protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse,
@@ -16,11 +16,7 @@ use protocol::wire::Records;
 use remote_log_runtime as tiers;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use types::{ApiError, ErrorCode, TopicIdPartition};
-
-/// Records up to this size are copied into the response, which is cheaper than a separate system call.
-const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 
 /// Encodes the acquired records and the acknowledgement results. Unless the request opens the session, omits the
 /// partitions that have nothing to report.
@@ -31,11 +27,18 @@ pub(super) fn encode(
     attempt: AcquireAttempt,
     mut ack_results: AcknowledgeResults,
 ) -> Result<OutgoingResponse, ProtocolError> {
+    let acquired = attempt.outcomes.iter().flatten().flatten();
+    let slices = acquired.filter_map(|batches| match &batches.source {
+        BatchSource::Local(slice) => Some(slice),
+        BatchSource::Remote { .. } => None,
+    });
+    let mut copies = RecordSets::buffer_for(slices, attempt.copying);
+    let mut record_sets = RecordSets::new(&mut copies, attempt.copying);
+
     let mut response = ShareFetchResponse {
         acquisition_lock_timeout_ms: plan.settings.limits.lock_ms,
         ..ShareFetchResponse::default()
     };
-    let mut files = Vec::new();
     let mut leaders = BTreeSet::new();
     let mut fetched_bytes = 0;
 
@@ -59,7 +62,7 @@ pub(super) fn encode(
                 let bytes = batches.source.len() as u64;
                 fetched_bytes += bytes;
                 count_topic_fetch(target, bytes);
-                set_records(&mut data, batches, &mut files)?;
+                set_records(&mut data, batches, &mut record_sets)?;
             }
             Err(error) => set_error(context, &mut data, tp, &error, &mut leaders),
         }
@@ -76,7 +79,7 @@ pub(super) fn encode(
 
     response.node_endpoints = node_endpoints(context, caller, &leaders);
     context.metrics.fetched_bytes.add(fetched_bytes);
-    caller.encode(&response, files)
+    caller.encode(&response, record_sets.into_files())
 }
 
 fn count_topic_fetch(target: &ShareFetchTarget, bytes: u64) {
@@ -117,10 +120,10 @@ fn empty_partition_data(tp: TopicIdPartition) -> PartitionData<'static> {
 /// Adds a partition's data to its topic's entry in the response. That is usually the last entry, because fetched
 /// partitions are added topic by topic. A partition that has only acknowledgement results may belong to an earlier
 /// entry.
-fn push_partition_data(
-    response: &mut ShareFetchResponse<'static>,
+fn push_partition_data<'a>(
+    response: &mut ShareFetchResponse<'a>,
     TopicIdPartition { topic_id, .. }: TopicIdPartition,
-    data: PartitionData<'static>,
+    data: PartitionData<'a>,
 ) {
     let topics = &mut response.responses;
 
@@ -142,15 +145,22 @@ fn push_partition_data(
     }
 }
 
-/// Sets a partition's records and acquired ranges. Records that are not copied into the response are added to `files`.
-fn set_records(
-    data: &mut PartitionData<'static>,
+/// Sets a partition's records and acquired ranges.
+fn set_records<'a>(
+    data: &mut PartitionData<'a>,
     batches: AcquiredBatches,
-    files: &mut Vec<FileRange>,
+    record_sets: &mut RecordSets<'a>,
 ) -> Result<(), ProtocolError> {
     let AcquiredBatches { source, acquired } = batches;
 
-    data.records = to_records(source, files)?;
+    data.records = match source {
+        BatchSource::Local(slice) => record_sets.add_slice(slice)?,
+        BatchSource::Remote {
+            records,
+            start,
+            len,
+        } => record_sets.add_file(tiers::to_file_range(records, start, len)),
+    };
 
     let acquired = acquired.into_iter().map(|range| AcquiredRecords {
         first_offset: range.first_offset,
@@ -163,49 +173,10 @@ fn set_records(
     Ok(())
 }
 
-/// Copies a small slice of a local segment into the response. Adds any other source to `files`, to be sent from there.
-fn to_records(
-    source: BatchSource,
-    files: &mut Vec<FileRange>,
-) -> Result<Records<'static>, ProtocolError> {
-    let records = match source {
-        BatchSource::Local(slice) if slice.len > MAX_INLINE_RECORD_BYTES => {
-            let file = Arc::new(SegmentFile {
-                file: slice.file,
-                page_cache_start_position: slice.page_cache_start_position,
-            });
-            files.push(FileRange {
-                file,
-                position: slice.position,
-                len: slice.len,
-            });
-            Records::FileRegionLen(slice.len)
-        }
-        BatchSource::Remote {
-            records,
-            start,
-            len,
-        } => {
-            files.push(tiers::to_file_range(records, start, len));
-            Records::FileRegionLen(len)
-        }
-        source @ BatchSource::Local(_) => {
-            let mut bytes = vec![0; source.len()];
-            let bytes_read = source
-                .read_at(0, &mut bytes)
-                .map_err(|error| error.message.into_owned())?;
-            bytes.truncate(bytes_read);
-            Records::Bytes(Cow::Owned(bytes))
-        }
-    };
-
-    Ok(records)
-}
-
 /// Sets a partition's error. If it refers the client to another leader, adds that node to `leaders`.
 fn set_error(
     context: &NodeContext,
-    data: &mut PartitionData<'static>,
+    data: &mut PartitionData<'_>,
     tp: TopicIdPartition,
     error: &ApiError,
     leaders: &mut BTreeSet<i32>,
@@ -240,10 +211,7 @@ fn set_error(
     }
 }
 
-fn set_acknowledge_error(
-    data: &mut PartitionData<'static>,
-    ack_result: Option<Result<(), ApiError>>,
-) {
+fn set_acknowledge_error(data: &mut PartitionData<'_>, ack_result: Option<Result<(), ApiError>>) {
     if let Some(Err(error)) = ack_result {
         data.acknowledge_error_code = error.code.code();
         data.acknowledge_error_message = non_empty_message(&error);
