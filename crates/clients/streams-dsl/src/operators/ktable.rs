@@ -161,7 +161,8 @@ impl<K: Key, V: Datum> KTable<K, V> {
     pub fn filter(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
         let test = Arc::new(test);
         let view_test = test.clone();
-        let map_row = Arc::new(move |key: &K, value: V| view_test(key, &value).then_some(value));
+        let map_row =
+            Arc::new(move |key: &K, value: V| Ok(view_test(key, &value).then_some(value)));
         // Old values only let the filter drop redundant tombstones, which is not worth forcing a store.
         let force = false;
         let sends_old_values = self.table.enable_old_values(force);
@@ -194,20 +195,33 @@ impl<K: Key, V: Datum> KTable<K, V> {
         &self,
         map: impl Fn(&K, &V) -> R + Send + Sync + 'static,
     ) -> KTable<K, R::NonNull> {
+        self.try_map_values(move |key, value| Ok(map(key, value)))
+    }
+
+    /// Like [`KTable::map_values`], but an error of `map` stops the task.
+    #[must_use]
+    pub fn try_map_values<R: Value>(
+        &self,
+        map: impl Fn(&K, &V) -> Result<R, TaskError> + Send + Sync + 'static,
+    ) -> KTable<K, R::NonNull> {
         let map = Arc::new(map);
         let view_map = map.clone();
-        let map_row = Arc::new(move |key: &K, value: V| view_map(key, &value).into_non_null());
+        let map_row =
+            Arc::new(move |key: &K, value: V| view_map(key, &value).map(Value::into_non_null));
         let sends_old_values = false;
         let derived = DerivedTable::new(&self.table, map_row, sends_old_values);
 
         self.add_derived_table("KTABLE-MAPVALUES-", derived, move |store, next, _| {
             let map = map.clone();
             change_operator(move |context, change: Change<'_, K, V>| {
-                let map_value = |row: &V| map(change.key, row).into_non_null();
-                let new = change.new.and_then(map_value);
+                let map_value = |row: Option<&V>| match row {
+                    Some(row) => map(change.key, row).map(Value::into_non_null),
+                    None => Ok(None),
+                };
+                let new = map_value(change.new)?;
                 let old = match store.old_value(context, change.key)? {
                     Some(stored) => stored,
-                    None if store.sends_old_values => change.old.and_then(map_value),
+                    None if store.sends_old_values => map_value(change.old)?,
                     None => None,
                 };
 
@@ -312,7 +326,7 @@ fn to_stream_operator<K: 'static, V: Datum>(next: &[usize]) -> TypeErasedOperato
 }
 
 /// A function that derives a row from a row of another table.
-type RowMapper<K, V, R> = Arc<dyn Fn(&K, V) -> Option<R> + Send + Sync>;
+type RowMapper<K, V, R> = Arc<dyn Fn(&K, V) -> Result<Option<R>, TaskError> + Send + Sync>;
 
 struct DerivedTable<K, V, R> {
     upstream: Rc<dyn UpstreamTable<K, V>>,
@@ -390,17 +404,24 @@ struct DerivedView<K, V, R> {
 
 impl<K, V, R> DerivedView<K, V, R> {
     /// Maps the value of an upstream row, keeping its timestamp.
-    fn derive_row(&self, key: &K, row: Option<(V, Timestamp)>) -> Option<(R, Timestamp)> {
-        let (value, timestamp) = row?;
+    fn derive_row(
+        &self,
+        key: &K,
+        row: Option<(V, Timestamp)>,
+    ) -> Result<Option<(R, Timestamp)>, TaskError> {
+        let Some((value, timestamp)) = row else {
+            return Ok(None);
+        };
+
         let derived = (self.map)(key, value)?;
-        Some((derived, timestamp))
+        Ok(derived.map(|derived| (derived, timestamp)))
     }
 }
 
 impl<K: Send + Sync, V, R> TableView<K, R> for DerivedView<K, V, R> {
     fn get(&self, context: &TaskContext<'_>, key: &K) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get(context, key)?;
-        Ok(self.derive_row(key, row))
+        self.derive_row(key, row)
     }
 
     fn get_as_of(
@@ -410,7 +431,7 @@ impl<K: Send + Sync, V, R> TableView<K, R> for DerivedView<K, V, R> {
         at: Timestamp,
     ) -> Result<Option<(R, Timestamp)>, TaskError> {
         let row = self.upstream.get_as_of(context, key, at)?;
-        Ok(self.derive_row(key, row))
+        self.derive_row(key, row)
     }
 }
 
