@@ -13,7 +13,10 @@ use datafusion::catalog::{
     MemorySchemaProvider, SchemaProvider, TableProvider,
 };
 use datafusion::execution::config::SessionConfig;
-use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::execution::{FunctionRegistry, SessionState, SessionStateBuilder};
+use datafusion::functions_aggregate::median::median_udaf;
+use datafusion::functions_aggregate::percentile_cont::percentile_cont_udaf;
+use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::sql::parser::Statement;
 use fair_share::{Account, Budget, ThreadLease, UserThreads};
 use sql_planner::{PlainView, Source};
@@ -55,6 +58,25 @@ pub struct StatementContext {
     pub user: String,
     /// The user whose threads, memory and spill space the statement uses.
     pub account: Account,
+}
+
+/// The rules that give the expressions of a logical plan their types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TypeRules {
+    /// The rules of a bounded query.
+    Current,
+    /// The rules of the views that Thalweg 0.1.0 has stored, in which a percentile of decimals or of `real` values has
+    /// their type. Such a plan is not meant to be run.
+    NarrowPercentiles,
+}
+
+/// What a logical plan is for.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// The plan runs once, and `now()` is the time at which planning starts, even in the arguments of a table function.
+    Execution,
+    /// The plan is inspected, and `now()` remains a call.
+    Inspection(TypeRules),
 }
 
 /// Plans and runs bounded queries on its own threads, which start when the first statement is planned.
@@ -136,6 +158,7 @@ impl BatchEngine {
         &self,
         text: &str,
         context: StatementContext,
+        rules: TypeRules,
         inspect: impl FnOnce(&LogicalQuery) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let threads = self.lease_threads(&context.account)?;
@@ -152,7 +175,8 @@ impl BatchEngine {
             let planner = planner.as_ref().map_err(BatchError::clone)?;
 
             let interrupt = Interrupt::new(deadline);
-            inspect(&planner.plan_logical(&text, &context, &interrupt, &handle)?)
+            let purpose = Purpose::Inspection(rules);
+            inspect(&planner.plan_logical(&text, &context, purpose, &interrupt, &handle)?)
         };
 
         let (sender, receiver) = std::sync::mpsc::sync_channel(1);
@@ -209,8 +233,7 @@ impl Planner {
         interrupt: &Interrupt,
         handle: &Handle,
     ) -> Result<PlannedQuery> {
-        let mut query = self.plan_logical(text, context, interrupt, handle)?;
-        query.state.mark_start_execution();
+        let query = self.plan_logical(text, context, Purpose::Execution, interrupt, handle)?;
 
         PlannedQuery::new(
             query.state,
@@ -226,6 +249,7 @@ impl Planner {
         &self,
         text: &str,
         context: &StatementContext,
+        purpose: Purpose,
         interrupt: &Interrupt,
         handle: &Handle,
     ) -> Result<LogicalQuery> {
@@ -255,8 +279,13 @@ impl Planner {
         let memory_limit_bytes = self
             .budgets
             .statement_limit(&context.account, context.memory_limit_bytes);
-        let state =
-            self.statement_state(&names, interrupt, &context.account, memory_limit_bytes)?;
+        let state = self.statement_state(
+            &names,
+            purpose,
+            interrupt,
+            &context.account,
+            memory_limit_bytes,
+        )?;
         let plan =
             handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
 
@@ -275,6 +304,7 @@ impl Planner {
     fn statement_state(
         &self,
         names: &Names,
+        purpose: Purpose,
         interrupt: &Interrupt,
         account: &Account,
         memory_limit_bytes: usize,
@@ -289,12 +319,21 @@ impl Planner {
         catalogs.register_catalog(DATABASE.to_owned(), Arc::new(catalog));
 
         let config = self.statement_config(memory_limit_bytes);
+        let mut properties = ExecutionProps::new();
+        if let Purpose::Execution = purpose {
+            properties.mark_start_execution(Arc::clone(config.options()));
+        }
 
-        let state = budget::limit_planning(&self.template, interrupt)
+        let mut state = budget::limit_planning(&self.template, properties, interrupt)
             .with_config(config)
             .with_catalog_list(Arc::new(catalogs))
             .with_runtime_env(self.budgets.runtime_env(account, memory_limit_bytes)?)
             .build();
+
+        if let Purpose::Inspection(TypeRules::NarrowPercentiles) = purpose {
+            state.register_udaf(percentile_cont_udaf())?;
+            state.register_udaf(median_udaf())?;
+        }
         Ok(state)
     }
 

@@ -37,10 +37,11 @@ pub use columns::{
 };
 pub use datafusion::arrow;
 pub use encoder::{FileEncoder, FileFormat};
-pub use engine::{BatchEngine, EngineOptions, StatementContext};
+pub use engine::{BatchEngine, EngineOptions, StatementContext, TypeRules};
 pub use error::BatchError;
 pub use exact_rows::{EXACT_ROW_HEADER, ExactRowWriter, view_column_type};
 pub use logical::LogicalQuery;
+pub use postgres::percentile_functions;
 pub use query::{BoundedQuery, ResultColumn, RunningQuery};
 pub use resolve::VERSION;
 pub use scan::{

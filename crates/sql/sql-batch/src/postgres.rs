@@ -22,13 +22,16 @@ mod kernel;
 mod numbers;
 mod operators;
 mod patterns;
+mod percentiles;
 mod plans;
 mod rewrite;
+mod series;
 mod strings;
 mod subqueries;
 mod types;
 
 pub(crate) use error::sqlstate;
+pub use percentiles::percentile_functions;
 pub(crate) use rewrite::rewrite_statement;
 
 use datafusion::execution::SessionStateBuilder;
@@ -56,6 +59,17 @@ pub(crate) fn configure(mut builder: SessionStateBuilder) -> SessionStateBuilder
             .chain(internal)
             .map(kernel::declare),
     );
+
+    // A later function replaces an earlier one with the same name.
+    builder
+        .aggregate_functions()
+        .get_or_insert_default()
+        .extend(percentile_functions());
+    let series = series::function();
+    builder
+        .table_functions()
+        .get_or_insert_default()
+        .insert(series.name().to_owned(), series);
 
     // The first planner that accepts an expression decides, so this one precedes DataFusion's own.
     builder

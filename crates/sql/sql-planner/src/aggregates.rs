@@ -5,16 +5,18 @@
 //! replaces an earlier row.
 
 mod moments;
+mod sum;
 
-use crate::decimal::Decimal;
 use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind as Node, cast_to};
 use crate::functions::overloads;
 use crate::functions::overloads::Signature;
+use crate::layout_version::WIDE_SUM_LAYOUT;
 use crate::types::Type;
 use crate::value::Value;
 use moments::Moments;
 use std::cmp::Ordering;
+use streams_dsl::TaskError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AggregateKind {
@@ -23,23 +25,16 @@ enum AggregateKind {
     Sum,
     SumList,
     Average,
-    /// The sample variance, or the sample standard deviation if `is_root` is set.
-    Variance {
-        is_root: bool,
-    },
+    StandardDeviation,
     Correlation,
     Min,
     Max,
     CommonValue,
-    Collect {
-        is_set: bool,
-    },
+    Collect { is_set: bool },
     Histogram,
     Earliest,
     Latest,
-    TopK {
-        is_distinct: bool,
-    },
+    TopK { is_distinct: bool },
 }
 
 /// An aggregate function.
@@ -85,7 +80,13 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
         AggregateKind::CountDistinct,
         true,
     ),
-    define_aggregate("SUM", "N -> N", "the sum", AggregateKind::Sum, true),
+    define_aggregate(
+        "SUM",
+        "N -> N",
+        "the sum; BIGINT for INT values",
+        AggregateKind::Sum,
+        true,
+    ),
     define_aggregate(
         "SUM_LIST",
         "ARRAY<N> -> N",
@@ -103,15 +104,15 @@ pub(crate) static ALL_AGGREGATES: &[Aggregate] = &[
     define_aggregate(
         "STDDEV_SAMP",
         "N -> DOUBLE",
-        "the sample variance",
-        AggregateKind::Variance { is_root: false },
+        "the sample standard deviation",
+        AggregateKind::StandardDeviation,
         true,
     ),
     define_aggregate(
         "STDDEV_SAMPLE",
         "N -> DOUBLE",
         "the sample standard deviation",
-        AggregateKind::Variance { is_root: true },
+        AggregateKind::StandardDeviation,
         true,
     ),
     define_aggregate(
@@ -208,6 +209,8 @@ pub(crate) const EXACT_SUMS_LAYOUT: &str = " with exact sums";
 /// A call of an aggregate function.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AggregateCall {
+    /// The name as written. Calls of two synonyms have separate states.
+    name: &'static str,
     kind: AggregateKind,
     pub(crate) arguments: Vec<Expr>,
     /// Maximum length of the result array; `None` if the result is a single value or has no limit.
@@ -215,6 +218,8 @@ pub(crate) struct AggregateCall {
     ignores_null: bool,
     /// Whether the state is [`Moments`].
     is_exact: bool,
+    /// Whether this is a sum of `INT` values whose state and result are `BIGINT`.
+    is_wide: bool,
     pub(crate) input_type: Type,
 }
 
@@ -345,7 +350,7 @@ impl AggregateCall {
 
     /// Describes the function and its argument types, which determine the layout of its state.
     pub(crate) fn describe(&self) -> String {
-        let name = self.name();
+        let name = self.name;
         let arguments: Vec<String> = self
             .arguments
             .iter()
@@ -356,7 +361,8 @@ impl AggregateCall {
             .map(|limit| format!(" of {limit}"))
             .unwrap_or_default();
         let exact = if self.is_exact { EXACT_SUMS_LAYOUT } else { "" };
-        format!("{name}({}){limit}{exact}", arguments.join(", "))
+        let wide = if self.is_wide { WIDE_SUM_LAYOUT } else { "" };
+        format!("{name}({}){limit}{exact}{wide}", arguments.join(", "))
     }
 
     /// Returns the call for an input whose rows can be retracted. A running sum of floats would keep the rounding error
@@ -373,20 +379,26 @@ impl AggregateCall {
         self
     }
 
-    fn name(&self) -> &'static str {
-        ALL_AGGREGATES
-            .iter()
-            .find(|aggregate| aggregate.kind == self.kind)
-            .map_or("", |aggregate| aggregate.name)
+    /// Returns the call with a `BIGINT` result if it adds up `INT` values.
+    pub(crate) fn with_wide_sum(mut self) -> AggregateCall {
+        if self.is_sum() && self.input_type == Type::Int {
+            self.input_type = Type::BigInt;
+            self.is_wide = true;
+        }
+        self
+    }
+
+    fn is_sum(&self) -> bool {
+        matches!(self.kind, AggregateKind::Sum | AggregateKind::SumList)
     }
 
     /// Formats the call for `EXPLAIN`. `columns` holds the name of each input column.
     pub(crate) fn to_sql(&self, columns: &[String]) -> String {
         let arguments = Expr::list_to_sql(&self.arguments, columns);
         if arguments.is_empty() {
-            format!("{}(*)", self.name())
+            format!("{}(*)", self.name)
         } else {
-            format!("{}({arguments})", self.name())
+            format!("{}({arguments})", self.name)
         }
     }
 
@@ -455,6 +467,7 @@ impl AggregateCall {
             .map(|(argument, to)| cast_to(argument, to))
             .collect();
         Ok(AggregateCall {
+            name: aggregate.name,
             kind: aggregate.kind,
             arguments,
             limit,
@@ -462,8 +475,9 @@ impl AggregateCall {
             // These subtract sums that can be almost equal, which would leave only their rounding errors.
             is_exact: matches!(
                 aggregate.kind,
-                AggregateKind::Variance { .. } | AggregateKind::Correlation
+                AggregateKind::StandardDeviation | AggregateKind::Correlation
             ),
+            is_wide: false,
             input_type: ty,
         })
     }
@@ -473,18 +487,10 @@ impl AggregateCall {
         match self.kind {
             _ if self.is_exact => Moments::default().into_state(),
             AggregateKind::Count => Value::BigInt(0),
-            AggregateKind::Sum | AggregateKind::SumList => match &self.input_type {
-                Type::Int => Value::Int(0),
-                Type::BigInt => Value::BigInt(0),
-                Type::Decimal(_, scale) => Value::decimal(Decimal {
-                    unscaled: 0,
-                    scale: *scale,
-                }),
-                _ => Value::Double(0.0),
-            },
+            AggregateKind::Sum | AggregateKind::SumList => sum::zero(&self.input_type),
             AggregateKind::Average => average_state(0.0, 0.0),
-            AggregateKind::Variance { .. } | AggregateKind::Correlation => {
-                unreachable!("{} should use exact sums", self.name())
+            AggregateKind::StandardDeviation | AggregateKind::Correlation => {
+                unreachable!("{} should use exact sums", self.name)
             }
             AggregateKind::Min | AggregateKind::Max => Value::Null,
             AggregateKind::CommonValue
@@ -531,10 +537,12 @@ impl AggregateCall {
                     *count += sign;
                 }
             }
-            AggregateKind::Sum => update_sum(state, &value, sign),
+            AggregateKind::Sum => sum::add(state, &value, sign, &self.input_type),
             AggregateKind::SumList => {
                 if let Value::Array(items) = &value {
-                    items.iter().for_each(|item| update_sum(state, item, sign));
+                    for item in items.iter() {
+                        sum::add(state, item, sign, &self.input_type);
+                    }
                 }
             }
             AggregateKind::Average => update_average(state, &value, sign),
@@ -551,7 +559,7 @@ impl AggregateCall {
             AggregateKind::Earliest | AggregateKind::Latest => self.add_by_offset(state, value),
             AggregateKind::TopK { .. } => self.add_to_top_k(state, value, row),
             // These always use exact sums.
-            AggregateKind::Variance { .. } | AggregateKind::Correlation => {}
+            AggregateKind::StandardDeviation | AggregateKind::Correlation => {}
         }
     }
 
@@ -618,7 +626,7 @@ impl AggregateCall {
             return moments;
         };
         match self.kind {
-            AggregateKind::Variance { .. } => moments.add_with_square(x, sign),
+            AggregateKind::StandardDeviation => moments.add_with_square(x, sign),
             AggregateKind::Correlation => {
                 if let Some(y) = self.arguments[1].eval_or_null(row).as_f64() {
                     moments.add_pair(x, y, sign);
@@ -666,7 +674,7 @@ impl AggregateCall {
             (AggregateKind::Sum | AggregateKind::SumList, _, Value::Null) => Value::Null,
             (AggregateKind::Count, Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(a + b),
             (AggregateKind::Sum | AggregateKind::SumList, mut a, b) => {
-                update_sum(&mut a, &b, 1);
+                sum::add(&mut a, &b, 1, &self.input_type);
                 a
             }
             (AggregateKind::Average, a, b) => merge_averages(&a, &b),
@@ -733,15 +741,37 @@ impl AggregateCall {
         merged
     }
 
-    /// Computes the result from a state.
-    pub(crate) fn result(&self, state: &Value) -> Value {
+    /// Computes the result from a state. Fails if a sum does not fit its type, which must stop the query.
+    pub(crate) fn result(&self, state: &Value) -> std::result::Result<Value, TaskError> {
+        if self.is_sum() && sum::has_overflowed(state, &self.input_type) {
+            return Err(self.overflow_error());
+        }
+
+        Ok(self.value_of(state))
+    }
+
+    fn overflow_error(&self) -> TaskError {
+        let AggregateCall {
+            name, input_type, ..
+        } = self;
+        let fix = match input_type {
+            Type::Int => {
+                "drop the query's result and create it again, which makes the sum a BIGINT"
+            }
+            Type::BigInt => "cast its argument to DECIMAL(38, 0)",
+            _ => "cast its argument to DOUBLE",
+        };
+
+        TaskError::Processor(format!("a {name} is out of range for {input_type}; {fix}"))
+    }
+
+    fn value_of(&self, state: &Value) -> Value {
         if self.is_exact {
             let moments = Moments::from_state(state);
 
             return Value::Double(match self.kind {
                 AggregateKind::Average => moments.mean(),
-                AggregateKind::Variance { is_root: false } => moments.variance(),
-                AggregateKind::Variance { is_root: true } => moments.variance().sqrt(),
+                AggregateKind::StandardDeviation => moments.variance().sqrt(),
                 AggregateKind::Correlation => moments.correlation(),
                 _ => moments.sum(),
             });
@@ -821,35 +851,6 @@ fn merge_averages(a: &Value, b: &Value) -> Value {
     let [a_count, a_sum] = read_average_state(a);
     let [b_count, b_sum] = read_average_state(b);
     average_state(a_count + b_count, a_sum + b_sum)
-}
-
-/// Adds `value` to a sum `sign` times. A sum of decimals that exceeds 128 bits becomes `NULL` and stays so.
-fn update_sum(state: &mut Value, value: &Value, sign: i64) {
-    match (&mut *state, value) {
-        (Value::Int(sum), Value::Int(number)) => {
-            *sum = sum.wrapping_add(number.wrapping_mul(sign as i32))
-        }
-        (Value::BigInt(sum), Value::BigInt(number)) => {
-            *sum = sum.wrapping_add(number.wrapping_mul(sign))
-        }
-        (Value::Double(sum), Value::Double(number)) => *sum += number * sign as f64,
-        (Value::Decimal(sum), Value::Decimal(number)) => {
-            let changed = if sign > 0 {
-                sum.add(number)
-            } else {
-                sum.subtract(number)
-            };
-
-            match changed {
-                Some(changed) => **sum = changed,
-                None => {
-                    crate::skipped::report_failed_expression();
-                    *state = Value::Null;
-                }
-            }
-        }
-        _ => {}
-    }
 }
 
 /// Adds `times` to the count of `value` in `state`, a map from values to counts. Removes the entry if its count reaches

@@ -86,11 +86,8 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
         (Value::Int(number), Type::BigInt) => Value::BigInt(i64::from(*number)),
         (_, Type::Double) => Value::Double(value.as_f64()?),
         // As in ksqlDB, a cast to an integer truncates the fraction instead of rounding it.
-        (Value::Decimal(number), Type::Int) => Value::Int(number.integer_part() as i32),
-        (Value::Decimal(number), Type::BigInt) => Value::BigInt(number.integer_part() as i64),
-        (Value::Double(number), Type::Int) => Value::Int(*number as i32),
-        (_, Type::Int) => Value::Int(value.as_i64()? as i32),
-        (_, Type::BigInt) => Value::BigInt(value.as_i64()?),
+        (_, Type::Int) => Value::Int(integer_part(value)?.try_into().ok()?),
+        (_, Type::BigInt) => Value::BigInt(integer_part(value)?.try_into().ok()?),
         (_, Type::Decimal(precision, scale)) => {
             Value::decimal(to_decimal(value)?.round_to_type(*precision, *scale)?)
         }
@@ -105,6 +102,16 @@ pub(crate) fn cast(value: &Value, from: &Type, to: &Type) -> Option<Value> {
     };
 
     Some(result)
+}
+
+/// Returns a number without its fraction, or `None` for `NaN`. A float beyond 128 bits saturates, and so fits no type.
+fn integer_part(value: &Value) -> Option<i128> {
+    match value {
+        Value::Decimal(number) => Some(number.integer_part()),
+        Value::Double(number) if number.is_nan() => None,
+        Value::Double(number) => Some(*number as i128),
+        _ => value.as_i64().map(i128::from),
+    }
 }
 
 /// Casts the elements of an array, a map or a struct. Returns `None` for any other value.

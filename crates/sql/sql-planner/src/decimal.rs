@@ -252,6 +252,10 @@ impl Decimal {
         }
     }
 
+    pub(crate) fn has_fraction(&self) -> bool {
+        self.unscaled % 10_i128.saturating_pow(self.scale) != 0
+    }
+
     /// Returns the integer part.
     pub(crate) fn integer_part(self) -> i128 {
         self.with_scale(0, Rounding::Down)

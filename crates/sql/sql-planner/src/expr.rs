@@ -315,7 +315,7 @@ impl Expr {
                 eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty)
                     .unwrap_or_else(|| scope.budget.fail())
             }
-            ExprKind::Negate(a) => negate(&a.eval(scope)),
+            ExprKind::Negate(a) => negate(&a.eval(scope)).unwrap_or_else(|| scope.budget.fail()),
             ExprKind::In(value, list) => {
                 let value = value.eval(scope);
                 let is_listed = list
@@ -480,18 +480,19 @@ fn eval_call(
     }
 }
 
+/// Returns `None` for the lowest value of an integer type, whose negation does not fit.
 #[inline]
-fn negate(value: &Value) -> Value {
-    match value {
-        Value::Int(number) => Value::Int(number.wrapping_neg()),
-        Value::BigInt(number) => Value::BigInt(number.wrapping_neg()),
+fn negate(value: &Value) -> Option<Value> {
+    Some(match value {
+        Value::Int(number) => Value::Int(number.checked_neg()?),
+        Value::BigInt(number) => Value::BigInt(number.checked_neg()?),
         Value::Double(number) => Value::Double(-number),
         Value::Decimal(number) => Value::decimal(Decimal {
             unscaled: -number.unscaled,
             scale: number.scale,
         }),
         _ => Value::Null,
-    }
+    })
 }
 
 #[inline]
@@ -594,23 +595,23 @@ pub(crate) fn compare(comparison: ComparisonOp, a: &Value, b: &Value) -> bool {
 
 /// Evaluates an arithmetic operator. Returns `None` on division by zero, or if the result does not fit its type.
 fn eval_arithmetic(operator: ArithmeticOp, a: &Value, b: &Value, ty: &Type) -> Option<Value> {
-    // As in ksqlDB, integers wrap around on overflow, and a float divided by zero is infinity or NaN.
+    // As in ksqlDB, a float divided by zero is infinity or NaN.
     let result = match (a, b) {
         (Value::Int(a), Value::Int(b)) => Value::Int(match operator {
-            ArithmeticOp::Add => a.wrapping_add(*b),
-            ArithmeticOp::Subtract => a.wrapping_sub(*b),
-            ArithmeticOp::Multiply => a.wrapping_mul(*b),
-            ArithmeticOp::Divide if *b != 0 => a.wrapping_div(*b),
+            ArithmeticOp::Add => a.checked_add(*b)?,
+            ArithmeticOp::Subtract => a.checked_sub(*b)?,
+            ArithmeticOp::Multiply => a.checked_mul(*b)?,
+            ArithmeticOp::Divide => a.checked_div(*b)?,
             ArithmeticOp::Remainder if *b != 0 => a.wrapping_rem(*b),
-            _ => return None,
+            ArithmeticOp::Remainder => return None,
         }),
         (Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(match operator {
-            ArithmeticOp::Add => a.wrapping_add(*b),
-            ArithmeticOp::Subtract => a.wrapping_sub(*b),
-            ArithmeticOp::Multiply => a.wrapping_mul(*b),
-            ArithmeticOp::Divide if *b != 0 => a.wrapping_div(*b),
+            ArithmeticOp::Add => a.checked_add(*b)?,
+            ArithmeticOp::Subtract => a.checked_sub(*b)?,
+            ArithmeticOp::Multiply => a.checked_mul(*b)?,
+            ArithmeticOp::Divide => a.checked_div(*b)?,
             ArithmeticOp::Remainder if *b != 0 => a.wrapping_rem(*b),
-            _ => return None,
+            ArithmeticOp::Remainder => return None,
         }),
         (Value::Double(a), Value::Double(b)) => Value::Double(match operator {
             ArithmeticOp::Add => a + b,

@@ -1,23 +1,92 @@
 //! Infers the columns of an undeclared topic from sample records.
+//!
+//! The format is the one that at least half of the non-empty values have. The other samples contribute nothing, and
+//! queries skip such records as unreadable.
 
 use crate::ast::DeclaredColumnRole;
-use crate::formats::{Format, KeyOrValue, NameCase, Registry, SchemaOptions, SerdeLayout};
+use crate::error::FormatError;
+use crate::formats::{
+    Format, KeyOrValue, NameCase, Registry, SchemaOptions, SchemaReference, SerdeLayout, frame,
+    last_header,
+};
 use crate::json::{InvalidJson, Reader};
 use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, Source};
 use crate::types::Type;
+use std::borrow::Cow;
+use streams_dsl::Headers;
 
-/// The key and value of a sample record.
-pub type SampleRecord<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+/// A record from which columns are inferred.
+#[derive(Clone, Debug, Default)]
+pub struct SampleRecord {
+    /// The key, or `None` if it is null.
+    pub key: Option<Vec<u8>>,
+    /// The value, or `None` if it is null.
+    pub value: Option<Vec<u8>>,
+    /// The headers, which can name the schemas.
+    pub headers: Headers,
+}
+
+impl SampleRecord {
+    /// Creates a sample without headers.
+    #[must_use]
+    pub fn new(key: Option<&[u8]>, value: Option<&[u8]>) -> SampleRecord {
+        SampleRecord {
+            key: key.map(<[u8]>::to_vec),
+            value: value.map(<[u8]>::to_vec),
+            headers: Headers::default(),
+        }
+    }
+
+    /// Returns the key or the value, preceded by the header that names its schema if there is one.
+    fn framed(&self, side: KeyOrValue) -> Option<Cow<'_, [u8]>> {
+        let data = match side {
+            KeyOrValue::Key => self.key.as_deref()?,
+            KeyOrValue::Value => self.value.as_deref()?,
+        };
+
+        Some(frame(
+            data,
+            last_header(&self.headers, side.schema_header()),
+        ))
+    }
+}
+
+/// How the values of a topic are encoded.
+#[derive(Clone, Copy)]
+enum ValueEncoding<'a> {
+    /// With schemas from this registry.
+    Registered(&'a Registry),
+    JsonObjects,
+    Unstructured,
+}
+
+impl ValueEncoding<'_> {
+    /// Returns whether a query could read the value of `sample`. A tombstone is readable in every encoding.
+    fn can_read(self, sample: &SampleRecord) -> bool {
+        match self {
+            ValueEncoding::Registered(registry) => sample
+                .framed(KeyOrValue::Value)
+                .is_none_or(|value| registry.decode_to_json(&value, None).is_some()),
+            ValueEncoding::JsonObjects => sample
+                .value
+                .as_deref()
+                .is_none_or(|value| infer_object(value).is_some()),
+            ValueEncoding::Unstructured => true,
+        }
+    }
+}
 
 /// Infers a stream definition from a topic's sample records. The columns are the fields of the records' schemas or JSON
-/// objects. If there are no such fields, the whole value becomes one text column.
+/// objects. If there are no such fields, the whole value becomes one text column. Fails if the values refer to schemas
+/// and the registry cannot be queried.
 pub(crate) fn infer_source(
     name: &str,
     topic: &str,
-    samples: &[SampleRecord<'_>],
+    samples: &[SampleRecord],
     registry: Option<&Registry>,
-) -> Source {
-    let (key, value) = infer_layouts(samples, registry);
+) -> Result<Source, FormatError> {
+    let encoding = choose_encoding(samples, registry)?;
+    let (key, value) = infer_layouts(samples, encoding);
 
     let mut columns = declare_columns(&key, &DeclaredColumnRole::Key);
     columns.extend(declare_columns(&value, &DeclaredColumnRole::Value));
@@ -25,7 +94,7 @@ pub(crate) fn infer_source(
     let with_schemas = |layout: SerdeLayout, side: KeyOrValue| {
         layout.with_schemas(registry, side.subject(topic), SchemaOptions::default())
     };
-    Source {
+    Ok(Source {
         name: name.to_owned(),
         is_table: false,
         topic: topic.to_owned(),
@@ -39,35 +108,103 @@ pub(crate) fn infer_source(
         value: with_schemas(value, KeyOrValue::Value),
         window: None,
         time: None,
+    })
+}
+
+/// Returns the encoding that at least half of the non-empty values have.
+fn choose_encoding<'a>(
+    samples: &[SampleRecord],
+    registry: Option<&'a Registry>,
+) -> Result<ValueEncoding<'a>, FormatError> {
+    let mut values = Vec::new();
+    let mut json_count = 0;
+    for sample in samples {
+        if let Some(value) = sample.framed(KeyOrValue::Value)
+            && !value.is_empty()
+        {
+            values.push(value);
+            json_count += usize::from(ValueEncoding::JsonObjects.can_read(sample));
+        }
     }
+    let required = values.len().div_ceil(2).max(1);
+
+    // JSON objects can be read without the schema that a header names.
+    if let Some(registry) = registry
+        && json_count < values.len()
+        && has_registered_values(registry, &values, required)?
+    {
+        return Ok(ValueEncoding::Registered(registry));
+    }
+
+    Ok(if json_count >= required {
+        ValueEncoding::JsonObjects
+    } else {
+        ValueEncoding::Unstructured
+    })
+}
+
+/// Returns whether at least `required` of the framed `values` were written with registered schemas.
+fn has_registered_values(
+    registry: &Registry,
+    values: &[Cow<'_, [u8]>],
+    required: usize,
+) -> Result<bool, FormatError> {
+    // A stray record that only looks as if it had a schema must not make a topic depend on the registry.
+    let candidates: Vec<&[u8]> = values
+        .iter()
+        .map(|value| &**value)
+        .filter(|value| SchemaReference::split(value).is_some())
+        .collect();
+
+    let mut possible = candidates.len();
+    for value in candidates {
+        if possible < required {
+            break;
+        }
+
+        registry.fetch_schema_for(value)?;
+        if registry.decode_to_json(value, None).is_none() {
+            possible -= 1;
+        }
+    }
+    Ok(possible >= required)
 }
 
 /// Infers the layouts of the keys and of the values. No value column has the name of a key column or a pseudocolumn.
 fn infer_layouts(
-    samples: &[SampleRecord<'_>],
-    registry: Option<&Registry>,
+    samples: &[SampleRecord],
+    encoding: ValueEncoding<'_>,
 ) -> (SerdeLayout, SerdeLayout) {
-    let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
-    let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
+    let samples: Vec<&SampleRecord> = samples
+        .iter()
+        .filter(|sample| encoding.can_read(sample))
+        .collect();
+    let values: Vec<&[u8]> = samples
+        .iter()
+        .filter_map(|sample| sample.value.as_deref())
+        .collect();
+    let keys: Vec<&[u8]> = samples
+        .iter()
+        .filter_map(|sample| sample.key.as_deref())
+        .collect();
 
-    let registered = registry.and_then(|registry| infer_from_schemas(registry, &values));
     // Look up key schemas only if the values have registered schemas. A plain numeric key often starts with a zero byte
     // and could be mistaken for a schema ID prefix.
-    let registered_key = match registry {
-        Some(registry) if registered.is_some() => infer_from_schemas(registry, &keys),
-        _ => None,
+    let registered = |side: KeyOrValue| match encoding {
+        ValueEncoding::Registered(registry) => infer_from_schemas(registry, &samples, side),
+        ValueEncoding::JsonObjects | ValueEncoding::Unstructured => None,
     };
 
-    let mut value = infer_value_layout(registered, &values);
+    let mut value = infer_value_layout(registered(KeyOrValue::Value), &values);
     value
         .columns
         .retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
-    // Records outside the sample may have a fraction in a column that is inferred as an integer.
-    value.rejects_fractions = value.format != Format::Kafka;
+    // This is the default, but Thalweg 0.1.0 would truncate if it read the stored declaration without the option.
+    value.truncates_fractions = (value.format != Format::Kafka).then_some(false);
     // The types are only a guess, so a record that has others is not at fault.
     value.fails_on_type_mismatch = true;
 
-    let key = infer_key_layout(registered_key, &keys, &value);
+    let key = infer_key_layout(registered(KeyOrValue::Key), &keys, &value);
     value.columns.retain(|(name, _)| !has_column(&key, name));
     (key, value)
 }
@@ -125,12 +262,16 @@ fn infer_value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> S
 
 /// Infers the format and SQL type of sample keys or values from their registered schemas. Returns `None` if any sample
 /// does not refer to a registered schema.
-fn infer_from_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
+fn infer_from_schemas(
+    registry: &Registry,
+    samples: &[&SampleRecord],
+    side: KeyOrValue,
+) -> Option<(Format, Type)> {
     let mut format = None;
     let mut merged_type = None;
     let mut texts = Vec::new();
-    for sample in samples {
-        let (codec, text) = registry.decode_to_json(sample, None)?;
+    for framed in samples.iter().filter_map(|sample| sample.framed(side)) {
+        let (codec, text) = registry.decode_to_json(&framed, None)?;
         format.get_or_insert(codec.format_name());
         texts.push(text);
 
@@ -189,17 +330,23 @@ fn is_printable(bytes: &[u8]) -> bool {
 fn infer_fields(samples: &[&[u8]]) -> Option<Vec<(String, Type)>> {
     let mut ty = Type::Null;
     for sample in samples {
-        let mut reader = Reader::new(std::str::from_utf8(sample).ok()?);
-        if reader.peek() != b'{' {
-            return None;
-        }
-        ty = merge_types(&ty, &infer_type(&mut reader, 0)?);
+        ty = merge_types(&ty, &infer_object(sample)?);
     }
 
     match null_to_string(&ty) {
         Type::Struct(fields) if !fields.is_empty() => Some(fields.to_vec()),
         _ => None,
     }
+}
+
+/// Returns the type of a JSON object, or `None` for any other bytes.
+fn infer_object(bytes: &[u8]) -> Option<Type> {
+    let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
+    if reader.peek() != b'{' {
+        return None;
+    }
+
+    infer_type(&mut reader, 0)
 }
 
 /// Returns a type that can hold the values of both types. Only the fields or elements whose types conflict become
@@ -289,14 +436,44 @@ fn infer_struct_type(reader: &mut Reader<'_>, depth: u32) -> Result<Type, Invali
 
 #[cfg(test)]
 mod tests {
-    use super::infer_source;
+    use super::{SampleRecord, Source, infer_source};
+
+    type KeyAndValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+
+    fn infer(samples: &[KeyAndValue<'_>]) -> Source {
+        let samples: Vec<SampleRecord> = samples
+            .iter()
+            .map(|(key, value)| SampleRecord::new(*key, *value))
+            .collect();
+        infer_source("S", "s", &samples, None).expect("no registry is asked")
+    }
+
+    #[test]
+    fn stray_records_among_the_samples_do_not_remove_the_columns() {
+        let object: KeyAndValue<'_> = (Some(b"k"), Some(br#"{"n": 1}"#));
+        let empty: KeyAndValue<'_> = (None, Some(b""));
+
+        for stray in [&b""[..], b"garbage", br#"{"n": "#, b"[1]", b"\xff\x00"] {
+            let samples = [(Some(&b"\xff"[..]), Some(stray)), empty, empty, object];
+            assert_eq!(
+                infer(&samples).format_columns(),
+                "`KEY` STRING KEY, `N` BIGINT"
+            );
+        }
+
+        let line: KeyAndValue<'_> = (Some(b"k"), Some(b"a line"));
+        assert_eq!(
+            infer(&[line, object, line]).format_columns(),
+            "`KEY` STRING KEY, `VALUE` STRING"
+        );
+    }
 
     /// Regression test: a sample was ignored entirely if one of its fields was null or had a different type.
     #[test]
     fn fraction_is_seen_in_sample_with_conflicting_field() {
         let first: &[u8] = br#"{"price": 1, "n": 1, "id": 1}"#;
         let second: &[u8] = br#"{"price": 1.5, "n": null, "id": "a"}"#;
-        let found = infer_source("S", "s", &[(None, Some(first)), (None, Some(second))], None);
+        let found = infer(&[(None, Some(first)), (None, Some(second))]);
         assert_eq!(
             found.format_columns(),
             "`PRICE` DOUBLE, `N` BIGINT, `ID` STRING"
@@ -305,7 +482,7 @@ mod tests {
 
     #[test]
     fn later_fraction_is_not_truncated_in_inferred_column() {
-        let inferred = infer_source("S", "s", &[(None, Some(br#"{"n": 1}"#))], None);
+        let inferred = infer(&[(None, Some(br#"{"n": 1}"#))]);
         let mut catalog = crate::Catalog::new(|| 0);
         catalog
             .restore(&inferred.to_create_statement())
@@ -327,15 +504,10 @@ mod tests {
     #[test]
     fn columns_are_inferred_from_samples() {
         let value = br#"{"city": "Ulm", "n": 3, "at": {"x": 1.5}, "tags": ["a"], "none": null}"#;
-        let found = infer_source(
-            "RIDES",
-            "rides",
-            &[
-                (Some(b"k1"), Some(value)),
-                (Some(b"k2"), Some(br#"{"n": 1}"#)),
-            ],
-            None,
-        );
+        let found = infer(&[
+            (Some(b"k1"), Some(value)),
+            (Some(b"k2"), Some(br#"{"n": 1}"#)),
+        ]);
         let expected = "`KEY` STRING KEY, `CITY` STRING, `N` BIGINT, `AT` STRUCT<`X` DOUBLE>, `TAGS` ARRAY<STRING>, `NONE` STRING";
         let mut columns: Vec<&str> = expected.split(", ").collect();
         columns.sort_unstable();
@@ -344,11 +516,11 @@ mod tests {
         guessed.sort_unstable();
         assert_eq!(guessed, columns);
         assert_eq!(
-            infer_source("L", "l", &[(None, Some(b"a line"))], None).format_columns(),
+            infer(&[(None, Some(b"a line"))]).format_columns(),
             "`VALUE` STRING"
         );
         assert_eq!(
-            infer_source("L", "l", &[(Some(&[0, 0, 0, 1]), Some(b"[1]"))], None).format_columns(),
+            infer(&[(Some(&[0, 0, 0, 1]), Some(b"[1]"))]).format_columns(),
             "`KEY` INTEGER KEY, `VALUE` STRING"
         );
     }

@@ -6,7 +6,7 @@
 //! The `record-filter` crate has a different scanner, which finds raw text by path in bytes that need not be UTF-8, and
 //! tolerates malformed input. This reader must reject such input, and converts values to their types in the same pass.
 
-mod scalar;
+pub(crate) mod scalar;
 mod words;
 
 use crate::cast::{format_double, format_value};
@@ -409,11 +409,18 @@ impl<'a> Reader<'a> {
             return scalar::from_integer(number, ty).ok_or(InvalidJson);
         }
 
+        let is_string = self.peek() == b'"';
         let text = self.read_scalar_text()?;
-        if self.rejects_fractions && has_fraction(&text) {
+        if self.rejects_fractions && scalar::has_fraction(&text) {
             return Err(InvalidJson);
         }
-        scalar::from_text(&text, ty).ok_or(InvalidJson)
+
+        let value = if is_string {
+            scalar::from_string(&text, ty)
+        } else {
+            scalar::from_text(&text, ty)
+        };
+        value.ok_or(InvalidJson)
     }
 
     /// Reads any value, whose first byte is `first`, as a string. An object or array becomes compact JSON text.
@@ -609,16 +616,6 @@ fn find_field(fields: &[(String, Type)], name: &str) -> Option<usize> {
 fn find_name<'n>(mut names: impl Iterator<Item = &'n str> + Clone, name: &str) -> Option<usize> {
     let exact = names.clone().position(|known| known == name);
     exact.or_else(|| names.position(|known| known.eq_ignore_ascii_case(name)))
-}
-
-/// Returns whether `text` is a number that is not an integer.
-fn has_fraction(text: &str) -> bool {
-    let Some(number) = Decimal::parse(text.trim()) else {
-        return false;
-    };
-
-    let one = 10_i128.saturating_pow(number.scale);
-    number.unscaled.checked_rem(one) != Some(0)
 }
 
 /// Resolves the escapes in the contents of a JSON string. An unknown escape stands for the escaped character.
@@ -872,6 +869,14 @@ mod tests {
             ("00:01:00.25", Type::Time, Some("60250")),
             ("00:00:00+01:00", Type::Time, Some("82800000")),
             ("12", Type::Timestamp, Some("12")),
+            ("1799452800000", Type::Timestamp, Some("1799452800000")),
+            ("20270109", Type::Timestamp, Some("1799452800000")),
+            ("20270109T000001Z", Type::Timestamp, Some("1799452801000")),
+            ("20270109", Type::Date, Some("20827")),
+            ("120000", Type::Time, Some("43200000")),
+            ("20271309", Type::Timestamp, None),
+            ("202701091200", Type::Timestamp, None),
+            ("20270109120000", Type::Timestamp, None),
             ("1970-02-30", Type::Date, None),
             ("1970-01-01T00:00[Europe/Paris]", Type::Timestamp, None),
             ("9223372036854775807", Type::Timestamp, None),

@@ -170,8 +170,8 @@ impl Source {
         if value.columns.len() == 1 && needs_wrap_option {
             options.push(("WRAP_SINGLE_VALUE", value.wraps_single_value.to_string()));
         }
-        if value.rejects_fractions {
-            options.push(("TRUNCATE_FRACTIONS", "false".to_owned()));
+        if let Some(truncates) = value.truncates_fractions {
+            options.push(("TRUNCATE_FRACTIONS", truncates.to_string()));
         }
         if value.fails_on_type_mismatch {
             options.push(("ON_TYPE_MISMATCH", "FAIL".to_owned()));
@@ -364,11 +364,14 @@ impl FormatDefaults {
             .parse_wrap_single_value(value_format, value_columns.len())?
             .unwrap_or(self.wraps_single_value);
 
-        let key = SerdeLayout::for_keys(key_format, key_columns);
+        let truncates_fractions = options.truncates_fractions(value_format)?;
+
+        let mut key = SerdeLayout::for_keys(key_format, key_columns);
+        key.truncates_fractions = truncates_fractions;
         let key = self.attach_schemas(key, KeyOrValue::Key, options, topic)?;
 
         let mut value = SerdeLayout::new(value_format, value_columns, wraps_single_value);
-        value.rejects_fractions = !options.truncates_fractions(value_format)?;
+        value.truncates_fractions = truncates_fractions;
         value.fails_on_type_mismatch = options.fails_on_type_mismatch()?;
         let value = self.attach_schemas(value, KeyOrValue::Value, options, topic)?;
 

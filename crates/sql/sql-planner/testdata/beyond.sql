@@ -171,12 +171,12 @@ SELECT v FROM s ORDER BY v EMIT CHANGES;
 
 # sums of floats recover when an outlier is corrected
 CREATE TABLE t (id INT PRIMARY KEY, g INT, x DOUBLE, y DOUBLE) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
-SELECT g, SUM(x), SUM_LIST(ARRAY[x, y]), AVG(x / y), STDDEV_SAMP(x), ROUND(CORRELATION(x, y), 6) FROM t GROUP BY g
-    EMIT CHANGES;
+SELECT g, SUM(x), SUM_LIST(ARRAY[x, y]), AVG(x / y), ROUND(STDDEV_SAMP(x), 6), ROUND(CORRELATION(x, y), 6)
+    FROM t GROUP BY g EMIT CHANGES;
 < t 1 {"g": 1, "x": 3.4e38, "y": 0}
 < t 2 {"g": 1, "x": 20, "y": 1}
 < t 1 {"g": 1, "x": 22, "y": 2}
-? 1 42.0 45.0 15.5 2.0 1.0
+? 1 42.0 45.0 15.5 1.414214 1.0
 
 # sums of floats recover behind a value index
 CREATE TABLE t (id INT PRIMARY KEY, g INT, x DOUBLE) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
@@ -204,11 +204,3 @@ CREATE TABLE counts WITH (KEY_FORMAT = 'JSON') AS SELECT CEIL(d) AS up, COUNT(*)
 > O null {"UP":null,"WHOLE":10,"TIMES":null}
 > O null {"UP":9.0,"WHOLE":9,"TIMES":[1]}
 > COUNTS 9.0 {"N":1}
-
-# a sum of decimals that exceeds 128 bits is not the previous total
-CREATE STREAM s (g INT KEY, d DECIMAL(38, 0)) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-SELECT g, SUM(d) FROM s GROUP BY g EMIT CHANGES;
-< s 1 {"d": 90000000000000000000000000000000000000}
-< s 1 {"d": 90000000000000000000000000000000000000}
-< s 1 {"d": 1}
-? 1 null

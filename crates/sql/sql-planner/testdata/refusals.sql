@@ -72,10 +72,10 @@ ASSERT STREAM trips (cab INT KEY, began BIGINT, ended BIGINT) WITH (WINDOW_TYPE 
 ASSERT NOT EXISTS STREAM trips (cab INT KEY, began BIGINT, ended BIGINT);
 ! syntax error
 CREATE STREAM fares (cents INT) WITH (KAFKA_TOPIC = 'fares', FORMAT = 'JSON');
-ASSERT STREAM fares (cents INT) WITH (FORMAT = 'JSON', WRAP_SINGLE_VALUE = true, TRUNCATE_FRACTIONS = true);
+ASSERT STREAM fares (cents INT) WITH (FORMAT = 'JSON', WRAP_SINGLE_VALUE = true, TRUNCATE_FRACTIONS = false);
 ASSERT STREAM fares (cents INT) WITH (WRAP_SINGLE_VALUE = false);
 ! FARES does not have WRAP_SINGLE_VALUE
-ASSERT STREAM fares (cents INT) WITH (TRUNCATE_FRACTIONS = false);
+ASSERT STREAM fares (cents INT) WITH (TRUNCATE_FRACTIONS = true);
 ! FARES does not have TRUNCATE_FRACTIONS
 
 # a window's RETENTION becomes the retention of the result topic, or is refused

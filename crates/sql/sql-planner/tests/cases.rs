@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{TaskError, TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Catalog, DecodeError, KeyWindowType, PersistentQuery, RecordDecoder, SchemaToRegister,
-    StatementOutcome, TestRegistry, TransientQuery,
+    Catalog, DecodeError, KeyWindowType, LayoutVersion, PersistentQuery, RecordDecoder,
+    SampleRecord, SchemaToRegister, StatementOutcome, TestRegistry, TransientQuery,
 };
 
 /// A record in a test case: topic, key, value and timestamp.
@@ -363,6 +363,93 @@ fn decimal_sum_that_outgrows_its_type_stops_the_query() {
 }
 
 #[test]
+fn stored_sum_of_int_keeps_its_type_and_stops_the_query_on_overflow() {
+    let values = vec![r#"{"g": 1, "n": 2000000000}"#.to_owned(); 2];
+
+    for select in [
+        "SELECT g, SUM(n) AS total FROM s GROUP BY g",
+        "SELECT g, SUM_LIST(ARRAY[n]) AS total FROM s GROUP BY g",
+        "SELECT g, SUM(n) + 0 AS total FROM s GROUP BY g HAVING COUNT(DISTINCT n) = 1",
+        "SELECT g, SUM(n) AS total FROM s WINDOW SESSION (1 HOUR) GROUP BY g",
+        "SELECT g, MAX(t) AS total FROM (SELECT g, SUM(n) AS t FROM s GROUP BY g) q GROUP BY g",
+    ] {
+        let statement = format!("CREATE TABLE a AS {select}");
+        let mut new = catalog_with_stream("g INT, n INT");
+        let mut stored = new.clone();
+        stored.set_layout_version(LayoutVersion::ValueSets);
+
+        let total = last_result(&mut new, &statement, &values).unwrap();
+        let error = last_result(&mut stored, &statement, &values).unwrap_err();
+
+        assert_eq!(total, r#"{"TOTAL":4000000000}"#, "{select}");
+        assert!(
+            error.to_string().contains("out of range for INTEGER"),
+            "{select}: {error}"
+        );
+        let columns = stored.source("A").unwrap().format_columns();
+        assert_eq!(columns, "`G` INTEGER KEY, `TOTAL` INTEGER", "{select}");
+    }
+}
+
+#[test]
+fn sum_stops_the_query_on_overflow_even_if_it_is_not_selected() {
+    for (ty, digits) in [("BIGINT", 19), ("DECIMAL(38, 0)", 38)] {
+        let mut catalog = catalog_with_stream(&format!("g INT, n {ty}"));
+        let values = vec![format!(r#"{{"g": 1, "n": {:0<digits$}}}"#, 9); 2];
+
+        let statement =
+            "CREATE TABLE a AS SELECT g, COUNT(*) AS c FROM s GROUP BY g HAVING SUM(n) IS NOT NULL";
+        let error = last_result(&mut catalog, statement, &values).unwrap_err();
+
+        let expected = format!("SUM is out of range for {ty}");
+        assert!(error.to_string().contains(&expected), "{error}");
+    }
+}
+
+/// A release without layout versions can run a new query exactly if it describes the same state.
+#[test]
+fn description_differs_between_layout_versions_only_if_the_state_does() {
+    let describe = |version: LayoutVersion, call: &str| {
+        let mut catalog = catalog_with_stream("g INT, n INT, b BIGINT");
+        catalog.set_layout_version(version);
+        let statement = format!("CREATE TABLE a AS SELECT g, {call} AS x FROM s GROUP BY g");
+        let Ok(StatementOutcome::StartPersistentQuery(query)) = catalog.execute(&statement) else {
+            panic!("{statement} should start a query")
+        };
+        (query.describe_state_layout().unwrap(), query.id.clone())
+    };
+
+    for (call, released, is_same) in [
+        ("SUM(n)", "SUM(INTEGER)\n", false),
+        ("SUM(b)", "SUM(BIGINT)\n", true),
+        (
+            "STDDEV_SAMP(n)",
+            "STDDEV_SAMP(INTEGER) with exact sums\n",
+            true,
+        ),
+        (
+            "STDDEV_SAMPLE(n)",
+            "STDDEV_SAMPLE(INTEGER) with exact sums\n",
+            true,
+        ),
+    ] {
+        let old = describe(LayoutVersion::ValueSets, call);
+        let new = describe(LayoutVersion::LATEST, call);
+
+        assert!(old.0.ends_with(released), "{}", old.0);
+        assert_eq!(
+            (old.0 == new.0, old.1 == new.1),
+            (is_same, is_same),
+            "{call}"
+        );
+        for planned in [old, new] {
+            let recognized = LayoutVersion::from_description(&planned.0);
+            assert_eq!(describe(recognized, call), planned);
+        }
+    }
+}
+
+#[test]
 fn collected_values_are_limited_only_by_a_setting() {
     let mut catalog = catalog_with_stream("g INT, n INT");
     catalog.set_property("ksql.functions.collect_set.limit", "3");
@@ -382,7 +469,7 @@ fn record_that_does_not_fit_an_inferred_type_fails_the_queries_that_use_the_colu
     let mut session = Catalog::new(|| 0);
     let sample = br#"{"g": 1, "n": 1}"#;
     session
-        .infer_stream("S", "s", &[(None, Some(sample))])
+        .infer_stream("S", "s", &[SampleRecord::new(None, Some(sample))])
         .unwrap();
 
     // A persistent query is planned from the stored declaration.

@@ -9,6 +9,7 @@ use crate::registry::BuiltInRegistry;
 use authorizer::{Operation, Resource};
 use parking_lot::Mutex;
 use schema_formats::Schema;
+use schema_formats::registry::Guid;
 use schema_formats::rest::{AclResource, RequiredPermission};
 use serde::{Deserialize, Serialize};
 use sql_planner::{FormatError, PersistentQuery, SchemaLookup, SchemaToRegister};
@@ -269,6 +270,11 @@ impl SchemaLookup for UserSchemas {
 
         self.require_schema(id)?;
         Ok(Some(schema))
+    }
+
+    fn schema_by_guid(&self, guid: Guid) -> Result<Option<Arc<Schema>>, FormatError> {
+        let id = self.permissions.schemas.id_for_guid(guid)?;
+        id.map_or(Ok(None), |id| self.schema_by_id(id))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {

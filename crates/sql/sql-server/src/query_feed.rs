@@ -17,7 +17,7 @@ use client::{
 use fair_share::Reservation;
 use processor::Processor;
 use record::RecordView;
-use sql_planner::{Headers, SourceRecord, TransientQuery, Value};
+use sql_planner::{Headers, SampleRecord, SourceRecord, TransientQuery, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -109,12 +109,12 @@ fn headers_of(record: &RecordView<'_>) -> Headers {
     )
 }
 
-/// Returns the keys and values of a topic's most recent records.
+/// Returns a topic's most recent records.
 pub(crate) async fn sample_latest_records(
     client: &Client,
     topic: &TopicMetadata,
     fetch_timeout: Duration,
-) -> Result<Vec<(Option<Vec<u8>>, Option<Vec<u8>>)>, Error> {
+) -> Result<Vec<SampleRecord>, Error> {
     let options = ConsumerOptions {
         partition_bytes: 128 * 1024,
         ..ConsumerOptions::default()
@@ -131,9 +131,10 @@ pub(crate) async fn sample_latest_records(
             .map_err(|_| Error::other("timed out waiting for records"))??;
         for records in polled {
             records.for_each(&mut |record| {
-                let key = record.key.map(<[u8]>::to_vec);
-                let value = record.value.map(<[u8]>::to_vec);
-                samples.push((key, value));
+                samples.push(SampleRecord {
+                    headers: headers_of(record),
+                    ..SampleRecord::new(record.key, record.value)
+                });
                 ControlFlow::Continue(())
             })?;
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 pub use remote::RemoteRegistry;
 use schema_cache::ParsedSchemaCache;
 use schema_formats::Schema;
-use schema_formats::registry::{NewSchema, RegistryChange, RegistryState, VersionSelector};
+use schema_formats::registry::{Guid, NewSchema, RegistryChange, RegistryState, VersionSelector};
 use schema_registry::{ClusterConnectionConfig, SchemaCache};
 use sql_planner::{FormatError, SchemaLookup, SchemaToRegister};
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use std::sync::Arc;
 pub struct BuiltInRegistry {
     follower: SchemaCache,
     cache: Mutex<ParsedSchemaCache>,
+    ids_by_guid: Mutex<ParsedSchemaCache<Guid, i32>>,
 }
 
 /// Builds the request that registers a schema or finds its existing ID.
@@ -116,7 +117,26 @@ impl BuiltInRegistry {
         BuiltInRegistry {
             follower: SchemaCache::new(cluster),
             cache: Mutex::default(),
+            ids_by_guid: Mutex::default(),
         }
+    }
+
+    /// Returns the ID of the schema with this GUID in the default context, the only one in which SQL looks up IDs.
+    pub(crate) fn id_for_guid(&self, guid: Guid) -> Result<Option<i32>, FormatError> {
+        let found = self.ids_by_guid.lock().get(guid, || {
+            let state = self.state()?;
+            // The only possible error is an unknown GUID.
+            let Ok((version, _)) = state.schema_by_guid(&guid.to_string()) else {
+                return Ok(None);
+            };
+
+            let is_in_default_context = state
+                .schema_by_id(version.id, None)
+                .is_ok_and(|by_id| Arc::ptr_eq(by_id, version));
+            Ok(is_in_default_context.then_some(version.id))
+        })?;
+
+        Ok(found.as_deref().copied())
     }
 
     pub(crate) fn state(&self) -> Result<RegistryState, FormatError> {
@@ -140,6 +160,11 @@ impl SchemaLookup for BuiltInRegistry {
                 .map(Some)
                 .map_err(|error| error.message)?)
         })
+    }
+
+    fn schema_by_guid(&self, guid: Guid) -> Result<Option<Arc<Schema>>, FormatError> {
+        self.id_for_guid(guid)?
+            .map_or(Ok(None), |id| self.schema_by_id(id))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {

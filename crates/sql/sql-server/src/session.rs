@@ -393,10 +393,6 @@ impl Session {
     async fn catalog_with_inferred_stream(&self, topic: &TopicMetadata) -> Result<Catalog, Error> {
         let samples =
             query_feed::sample_latest_records(&self.client, topic, INFERENCE_TIMEOUT).await?;
-        let samples: Vec<sql_planner::SampleRecord<'_>> = samples
-            .iter()
-            .map(|(key, value)| (key.as_deref(), value.as_deref()))
-            .collect();
 
         let mut catalog = self.catalog.clone();
         catalog.infer_stream(&topic.name, &topic.name, &samples)?;
@@ -535,10 +531,6 @@ pub(crate) async fn infer_stream(
         )));
     }
 
-    let samples: Vec<sql_planner::SampleRecord<'_>> = samples
-        .iter()
-        .map(|(key, value)| (key.as_deref(), value.as_deref()))
-        .collect();
     catalog.infer_stream(name, &topic.name, &samples)?;
     Ok(true)
 }

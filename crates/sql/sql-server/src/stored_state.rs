@@ -17,7 +17,8 @@ use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
 use sql_planner::{
-    Catalog, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome, ViewPlanner,
+    Catalog, LayoutVersion, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome,
+    ViewPlanner,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,6 +83,9 @@ pub struct StoredQuery {
     settings: BTreeMap<String, String>,
     /// A description of the query's topology and state stores. See [`PersistentQuery::describe_state_layout`].
     layout: String,
+    /// See [`LayoutVersion::number`]. Absent if Thalweg 0.1.0 has written the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    layout_version: Option<u32>,
     /// Whether the query repartitions its sources. Absent if it was created by a version that did not track event time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     repartitions: Option<bool>,
@@ -153,6 +157,7 @@ impl StoredQuery {
             declarations,
             settings: catalog.settings().clone(),
             layout: query.describe_state_layout().map_err(Error::other)?,
+            layout_version: Some(query.layout_version().number()),
             repartitions: match query.partitioning() {
                 Partitioning::Assumed => None,
                 Partitioning::SinglePartition => Some(false),
@@ -194,7 +199,7 @@ impl StoredQuery {
             )?));
         }
 
-        catalog.match_distinct_layout(&self.layout);
+        catalog.set_layout_version(self.layout_version()?);
         let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)?
         else {
             return Err(Error::other(format!(
@@ -221,7 +226,7 @@ impl StoredQuery {
         mut catalog: Catalog,
         statement: &str,
     ) -> Result<PersistentQuery, Error> {
-        catalog.match_distinct_layout(&self.layout);
+        catalog.set_layout_version(self.layout_version()?);
         let StatementOutcome::StartPersistentQuery(query) = catalog.execute(statement)? else {
             return Err(Error::other(format!(
                 "the statement that replaces {} is not a persistent query",
@@ -281,6 +286,20 @@ impl StoredQuery {
             is_paused,
             ..self.clone()
         }
+    }
+
+    /// Returns the layout version that the query was created with. Fails if a later release has added it.
+    fn layout_version(&self) -> Result<LayoutVersion, Error> {
+        let Some(number) = self.layout_version else {
+            return Ok(LayoutVersion::from_description(&self.layout));
+        };
+
+        LayoutVersion::from_number(number).ok_or_else(|| {
+            Error::other(format!(
+                "the state of {} has layout version {number}, which needs a later release of Thalweg",
+                self.id
+            ))
+        })
     }
 
     /// Returns a description of the query's topology and state stores.
@@ -569,7 +588,7 @@ mod tests {
     use crate::bounded::BoundedResources;
     use crate::time::now_millis;
     use fair_share::Account;
-    use sql_planner::{Catalog, SchemaLookup, StatementOutcome, TestRegistry};
+    use sql_planner::{Catalog, LayoutVersion, SchemaLookup, StatementOutcome, TestRegistry};
     use std::sync::Arc;
 
     const CREATE_RIDES_STREAM: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
@@ -584,7 +603,7 @@ mod tests {
         let statement =
             "CREATE OR REPLACE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g";
         let mut earlier = catalog.clone();
-        earlier.match_distinct_layout("");
+        earlier.set_layout_version(LayoutVersion::InlineValues);
         let Ok(StatementOutcome::StartPersistentQuery(old)) = earlier.execute(statement) else {
             panic!("expected a persistent query")
         };
@@ -604,6 +623,46 @@ mod tests {
                 .expect("the topology should build"),
             stored.layout
         );
+    }
+
+    #[test]
+    fn stored_query_keeps_the_type_of_its_sum_with_or_without_a_layout_version() {
+        let services = PlanningServices {
+            schemas: Arc::new(TestRegistry::default()),
+            view_planner: BoundedResources::standalone().view_planner("ann", Account::Anonymous),
+        };
+        let source = "CREATE STREAM s (g INT, v INT) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')";
+        let statement = "CREATE TABLE o AS SELECT g, SUM(v) AS n FROM s GROUP BY g";
+
+        for (version, expected) in [
+            (LayoutVersion::ValueSets, "`N` INTEGER"),
+            (LayoutVersion::LATEST, "`N` BIGINT"),
+        ] {
+            let mut catalog = Catalog::new(now_millis);
+            catalog.set_layout_version(version);
+            catalog.execute(source).unwrap();
+            let Ok(StatementOutcome::StartPersistentQuery(query)) = catalog.execute(statement)
+            else {
+                panic!("expected a persistent query")
+            };
+            let identity = NewQueryIdentity {
+                id: "CTAS_O_1".to_owned(),
+                application: String::new(),
+                author: None,
+            };
+            let mut stored = StoredQuery::new(identity, statement, &query, &catalog).unwrap();
+            assert_eq!(stored.layout_version, Some(version.number()));
+
+            for number in [stored.layout_version, None] {
+                stored.layout_version = number;
+                let columns = stored.plan(&services).unwrap().into.format_columns();
+                assert!(columns.ends_with(expected), "{columns}");
+            }
+
+            stored.layout_version = Some(LayoutVersion::LATEST.number() + 1);
+            let error = stored.plan(&services).unwrap_err();
+            assert!(error.to_string().contains("a later release"), "{error}");
+        }
     }
 
     /// A stored query must rebuild the same plan after its source is altered and a type that it uses is dropped. The

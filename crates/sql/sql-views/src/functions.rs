@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
     AggregateUDF, ColumnarValue, Expr, LogicalPlan, ScalarUDF, TypeSignature, Volatility,
     WindowUDF, create_udf,
 };
-use sql_batch::{BatchError, without_limit};
+use sql_batch::{BatchError, percentile_functions, without_limit};
 use std::sync::{Arc, LazyLock};
 
 /// The functions that the optimizer or the lowering can add to a plan.
@@ -92,7 +92,9 @@ pub(crate) fn name_of(function: &ScalarUDF) -> FunctionName {
 }
 
 pub(crate) fn aggregate_function(name: &str) -> PlanResult<Arc<AggregateUDF>> {
-    let mut all = SessionStateDefaults::default_aggregate_functions().into_iter();
+    let mut all = percentile_functions()
+        .into_iter()
+        .chain(SessionStateDefaults::default_aggregate_functions());
 
     all.find(|function| function.name() == name)
         .ok_or_else(|| unknown_function(name))

@@ -5,7 +5,9 @@ use crate::plan::{Plan, ResultKey};
 use crate::view::View;
 use crate::{lower, topology};
 use fair_share::Account;
-use sql_batch::{BatchEngine, BatchError, MemoryTopicReader, StatementContext, sql_type};
+use sql_batch::{
+    BatchEngine, BatchError, MemoryTopicReader, StatementContext, TypeRules, sql_type,
+};
 use sql_planner::{
     NamedRelations, QueryColumn, Source, SqlError, ViewDataflow, ViewKey, ViewPlanner,
 };
@@ -62,9 +64,11 @@ impl ViewEngine {
     fn plan_view(&self, select: &str, declared: NamedRelations) -> PlanResult<View> {
         // The view keeps only the relations that it names, so that it does not keep the rest of the catalog alive.
         let context = self.context(declared);
-        let (lowered, relations) = self.engine.with_logical_query(select, context, |query| {
-            Ok((lower::lower(query)?, query.named_relations()))
-        })?;
+        let (lowered, relations) =
+            self.engine
+                .with_logical_query(select, context, TypeRules::Current, |query| {
+                    Ok((lower::lower(query)?, query.named_relations()))
+                })?;
 
         // The view runs from its stored plan, so whatever would keep that from loading must reject the statement.
         let view = self.view(Plan::from_json(&lowered.to_json())?, select, relations)?;

@@ -4,7 +4,7 @@ use crate::dataflow::Dataflow;
 use crate::error::{PlanResult, RunResult};
 use crate::functions::Functions;
 use crate::plan::Plan;
-use sql_batch::{BatchEngine, BatchError, StatementContext};
+use sql_batch::{BatchEngine, BatchError, StatementContext, TypeRules};
 use sql_planner::Source;
 use std::sync::{Arc, OnceLock};
 
@@ -58,12 +58,21 @@ impl View {
         Ok(Arc::clone(self.dataflow.get_or_init(|| compiled)))
     }
 
+    /// Compiles the stored plan, whose functions are found in the query by their names and argument types.
     pub(crate) fn compile(&self) -> PlanResult<Dataflow> {
+        self.compile_with(TypeRules::Current).or_else(|error| {
+            // A plan that computes with a percentile of decimals names functions for the type that it had then.
+            self.compile_with(TypeRules::NarrowPercentiles)
+                .map_err(|_| error)
+        })
+    }
+
+    fn compile_with(&self, rules: TypeRules) -> PlanResult<Dataflow> {
         let plan = self.plan.clone();
         let sources = self.sources.clone();
 
         self.engine
-            .with_logical_query(&self.select, self.context.clone(), move |query| {
+            .with_logical_query(&self.select, self.context.clone(), rules, move |query| {
                 let functions = Functions::of(&query.analyze()?)?;
                 Dataflow::compile(&plan, &sources, &functions)
             })

@@ -10,6 +10,7 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawBinaryExpr, RawScalarExpr, RelationPlanner,
     RelationPlannerContext, RelationPlanning,
@@ -32,8 +33,10 @@ const LITERAL_BYTES_PER_NODE: usize = 256;
 const MAX_CALL_DEPTH: usize = 256;
 
 /// Returns a builder for a copy of `template` that checks `interrupt` and the size limit at each step of planning.
+/// `properties` holds the value of `now()`, if it has one.
 pub(crate) fn limit_planning(
     template: &SessionState,
+    properties: ExecutionProps,
     interrupt: &Interrupt,
 ) -> SessionStateBuilder {
     let limit = |rule: &Rule| -> Rule {
@@ -56,8 +59,10 @@ pub(crate) fn limit_planning(
     builder
         .relation_planners()
         .get_or_insert_default()
-        .insert(0, Arc::new(ConstantLimits));
-    builder.with_analyzer_rule(Arc::new(ConstantLimits))
+        .insert(0, Arc::new(TableFunctionLimits(properties.clone())));
+    builder
+        .with_analyzer_rule(Arc::new(ConstantLimits))
+        .with_execution_props(properties)
 }
 
 /// Limits the size of the constants that DataFusion computes during planning.
@@ -74,7 +79,11 @@ impl AnalyzerRule for ConstantLimits {
     }
 }
 
-impl RelationPlanner for ConstantLimits {
+/// Limits the size of the arguments of table functions, which can depend on the statement's start time.
+#[derive(Debug)]
+struct TableFunctionLimits(ExecutionProps);
+
+impl RelationPlanner for TableFunctionLimits {
     /// Computes the arguments of a table function within the limit, before DataFusion computes them without one.
     fn plan_relation(
         &self,
@@ -84,8 +93,8 @@ impl RelationPlanner for ConstantLimits {
         match &relation {
             TableFactor::Table {
                 args: Some(args), ..
-            } => check_constant_arguments(&args.args, context)?,
-            TableFactor::Function { args, .. } => check_constant_arguments(args, context)?,
+            } => check_constant_arguments(&args.args, &self.0, context)?,
+            TableFactor::Function { args, .. } => check_constant_arguments(args, &self.0, context)?,
             _ => {}
         }
 
@@ -96,12 +105,14 @@ impl RelationPlanner for ConstantLimits {
 /// Computes `arguments` and discards the results. Fails if they exceed the memory limit of constants.
 fn check_constant_arguments(
     arguments: &[FunctionArg],
+    properties: &ExecutionProps,
     context: &mut dyn RelationPlannerContext,
 ) -> Result<()> {
     let options = Arc::new(context.context_provider().options().clone());
     let simplifier = ExprSimplifier::new(
         SimplifyContext::builder()
             .with_config_options(options)
+            .with_query_execution_start_time(properties.query_execution_start_time)
             .build(),
     );
     let schema = DFSchema::empty();

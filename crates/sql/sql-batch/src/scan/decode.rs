@@ -16,7 +16,7 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_plan::metrics::BaselineMetrics;
 use futures_util::StreamExt;
 use record::{BatchError, BatchView, CompressError, RecordIter, RecordView};
-use sql_planner::{DecodeError, Headers, RecordDecoder, Value};
+use sql_planner::{DecodeError, FramedRecord, Headers, RecordDecoder, Value};
 use std::sync::Arc;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::mpsc::Sender;
@@ -224,13 +224,20 @@ impl ScanTask {
                 continue;
             }
 
+            let framed = self.spec.source.frame(record.key, record.value, |name| {
+                let named = record.headers().filter(|(key, _)| key == name);
+                named.last().and_then(|(_, value)| value)
+            });
+
             // Hand the thread's other tasks to another thread while it may wait for the schema registry.
-            if self.decoder.has_new_schema(record.key, record.value)
+            if self.decoder.has_new_schema(framed.key(), framed.value())
                 && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
             {
-                tokio::task::block_in_place(|| self.read_record(&record, range.partition))?;
+                tokio::task::block_in_place(|| {
+                    self.read_record(&record, &framed, range.partition)
+                })?;
             } else {
-                self.read_record(&record, range.partition)?;
+                self.read_record(&record, &framed, range.partition)?;
             }
         }
 
@@ -238,9 +245,14 @@ impl ScanTask {
     }
 
     /// Appends the row of a record, if it has one. An unreadable record becomes a warning.
-    fn read_record(&mut self, record: &RecordView<'_>, partition: i32) -> Result<()> {
+    fn read_record(
+        &mut self,
+        record: &RecordView<'_>,
+        framed: &FramedRecord<'_>,
+        partition: i32,
+    ) -> Result<()> {
         let offset = record.offset.0;
-        let decoded = self.decode(record);
+        let decoded = self.decode(record, framed);
         let ScanSpec {
             source, warnings, ..
         } = &*self.spec;
@@ -258,7 +270,7 @@ impl ScanTask {
             Ok(Some(row_time)) => self.append_row(record, partition, row_time)?,
             Err(DecodeError::Unreadable) => {
                 warnings.add(source, partition, offset, || {
-                    self.decoder.unreadable_reason(record.key, record.value)
+                    self.decoder.unreadable_reason(framed.key(), framed.value())
                 });
             }
             Err(error @ DecodeError::TooLarge) => {
@@ -275,13 +287,19 @@ impl ScanTask {
     }
 
     /// Decodes a record and returns its `rowtime`, or `None` if it yields no row.
-    fn decode(&mut self, record: &RecordView<'_>) -> Result<Option<i64>, DecodeError> {
-        self.decoder.read_key(record.key)?;
+    fn decode(
+        &mut self,
+        record: &RecordView<'_>,
+        framed: &FramedRecord<'_>,
+    ) -> Result<Option<i64>, DecodeError> {
+        self.decoder.read_key(framed.key())?;
         if !self.spec.filter.allows_key(&self.decoder) {
             return Ok(None);
         }
 
-        let row_time = self.decoder.read_value(record.value, record.timestamp.0)?;
+        let row_time = self
+            .decoder
+            .read_value(framed.value(), record.timestamp.0)?;
         self.decoder.read_headers(|| {
             Headers(
                 record

@@ -47,6 +47,71 @@ fn integers_have_postgres_types_and_do_not_wrap() {
 }
 
 #[test]
+fn percentiles_are_interpolated_in_double_precision() {
+    let fixture = fixture();
+
+    for (call, expected) in [
+        ("percentile_cont(0.95) WITHIN GROUP (ORDER BY n)", "880.0"),
+        (
+            "percentile_cont(0.05) WITHIN GROUP (ORDER BY n DESC)",
+            "880.0",
+        ),
+        ("percentile_cont(1) WITHIN GROUP (ORDER BY n)", "1000.0"),
+        (
+            "percentile_cont(0.1234567) WITHIN GROUP (ORDER BY n)",
+            "137.03701",
+        ),
+        ("percentile_cont(0.5) WITHIN GROUP (ORDER BY p)", "1.005"),
+        ("median(p)", "1.005"),
+        ("median(DISTINCT n / 300)", "1.5"),
+        (
+            "percentile_cont(0.5) WITHIN GROUP (ORDER BY n) FILTER (WHERE n < 0)",
+            "NULL",
+        ),
+    ] {
+        let values = "VALUES (100, 1.00), (200, 1.01), (200, NULL), (1000, NULL), (NULL, NULL)";
+        let sql = format!("SELECT round({call}, 9) FROM ({values}) v (n, p)");
+        assert_eq!(fixture.rows(&sql), [expected], "{call}");
+    }
+
+    assert_eq!(
+        fixture.rows("SELECT median(id) OVER (ORDER BY id ROWS 1 PRECEDING) FROM t ORDER BY id"),
+        ["1.0", "1.5", "2.5"]
+    );
+    assert_eq!(
+        fixture.rows(
+            "SELECT percentile_cont(0.25) WITHIN GROUP (ORDER BY n) FROM generate_series(1, 20000) n \
+             GROUP BY n % 2 ORDER BY 1"
+        ),
+        ["5000.5", "5001.5"]
+    );
+    let outside = "SELECT percentile_cont(1.5) WITHIN GROUP (ORDER BY id) FROM t";
+    assert_eq!(fixture.error(outside).sqlstate, "22003");
+}
+
+#[test]
+fn series_can_depend_on_the_time_of_the_statement() {
+    let fixture = fixture();
+
+    assert_eq!(
+        fixture.rows(
+            "SELECT count(*), max(g) = now() \
+             FROM generate_series(now() - interval '2 minutes', now(), interval '1 minute') g"
+        ),
+        ["3|true"]
+    );
+    for bounds in [
+        "current_date - 6, current_date",
+        "date_trunc('day', now()) - interval '6 days', current_timestamp",
+        "current_date - interval '6 days', now()",
+        "current_date - 6, now()",
+    ] {
+        let sql = format!("SELECT count(*) FROM generate_series({bounds}, interval '1 day') g");
+        assert_eq!(fixture.rows(&sql), ["7"], "{bounds}");
+    }
+}
+
+#[test]
 fn decimals_round_half_away_from_zero() {
     let fixture = fixture();
     assert_eq!(

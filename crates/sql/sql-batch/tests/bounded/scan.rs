@@ -334,10 +334,54 @@ fn highly_compressed_batch_counts_against_the_memory_limit() {
     assert_eq!(fixture.rows("SELECT n FROM s"), ["1"]);
 }
 
+#[test]
+fn schema_is_found_by_the_guid_in_a_header() {
+    let registry = Arc::new(sql_planner::TestRegistry::default());
+    let mut catalog = Catalog::new(|| 0).with_schema_lookup(registry.clone());
+    catalog
+        .execute("CREATE STREAM e (n INT) WITH (KAFKA_TOPIC = 'e', VALUE_FORMAT = 'AVRO')")
+        .unwrap();
+    registry
+        .register_if_absent(catalog.source("E").unwrap())
+        .unwrap();
+    let fixture = Fixture {
+        catalog,
+        ..Fixture::new(&[])
+    };
+
+    // The second schema is not registered.
+    for guid in [1_u128, 2] {
+        let header = [&[1][..], &guid.to_be_bytes()].concat();
+        let record = NewRecord {
+            timestamp: Timestamp(0),
+            key: None,
+            value: Some(&[2, 14]),
+            headers: &[Header {
+                key: "__value_schema_id",
+                value: Some(&header),
+            }],
+        };
+        fixture
+            .reader
+            .push_batch("e", 0, Compression::NONE, &[record]);
+    }
+
+    let output = fixture.run("SELECT n FROM e").unwrap();
+    assert_eq!(output.rows(), ["7"]);
+    assert!(output.warnings[0].contains("its schema is unknown"));
+}
+
 struct UnavailableRegistry;
 
 impl SchemaLookup for UnavailableRegistry {
     fn schema_by_id(&self, _id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
+        Err("the registry is down".into())
+    }
+
+    fn schema_by_guid(
+        &self,
+        _guid: schema_formats::registry::Guid,
+    ) -> Result<Option<Arc<Schema>>, FormatError> {
         Err("the registry is down".into())
     }
 

@@ -6,6 +6,7 @@
 
 use crate::cast::{format_double, parse_value as read_value};
 use crate::encoding::{encode_base64, read_base64};
+use crate::json::scalar::{from_iso_8601, from_text, has_fraction, is_basic_date};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -22,6 +23,7 @@ pub(super) fn decode_line(
     bytes: &[u8],
     delimiter: char,
     columns: &[(String, Type)],
+    rejects_fractions: bool,
     is_needed: impl Fn(usize) -> bool,
     mut found: impl FnMut(usize, Value),
 ) -> Option<()> {
@@ -35,7 +37,7 @@ pub(super) fn decode_line(
         }
 
         if is_needed(index) && !text.is_empty() {
-            found(index, parse_field(&text, ty)?);
+            found(index, parse_field(&text, ty, rejects_fractions)?);
         }
     }
 
@@ -75,14 +77,32 @@ fn read_quoted<'a>(mut rest: &'a str, text: &mut String) -> Option<&'a str> {
     }
 }
 
-fn parse_field(text: &str, ty: &Type) -> Option<Value> {
-    Some(match ty {
-        Type::Bytes => Value::Bytes(read_base64(text)?.into()),
-        Type::Date => Value::Date(text.trim().parse().ok()?),
-        Type::Time => Value::Time(text.trim().parse().ok()?),
-        Type::Timestamp => Value::Timestamp(text.trim().parse().ok()?),
-        ty => read_value(text, ty)?,
-    })
+fn parse_field(text: &str, ty: &Type, rejects_fractions: bool) -> Option<Value> {
+    match ty {
+        Type::Bytes => Some(Value::Bytes(read_base64(text)?.into())),
+        Type::Date | Type::Timestamp if is_basic_date(text.trim()) => {
+            from_iso_8601(text.trim(), ty)
+        }
+        Type::Date | Type::Time | Type::Timestamp => from_text(text.trim(), ty),
+        // Most fields are plain digits, which need no second pass.
+        Type::Int | Type::BigInt
+            if rejects_fractions && text.contains(['.', 'e', 'E']) && has_fraction(text) =>
+        {
+            None
+        }
+        ty => read_value(text, ty),
+    }
+}
+
+/// Formats a number of days or milliseconds. A leading zero keeps one such as 20270109 from being read as a date.
+fn format_count(count: i64) -> String {
+    let text = count.to_string();
+
+    if is_basic_date(&text) {
+        format!("0{text}")
+    } else {
+        text
+    }
 }
 
 /// Joins `values` into one line. `NULL` and nested values become empty fields.
@@ -100,8 +120,10 @@ pub(super) fn encode_line(
         let text = match value {
             Value::Null => continue,
             Value::Boolean(value) => value.to_string(),
-            Value::Int(number) | Value::Date(number) | Value::Time(number) => number.to_string(),
-            Value::BigInt(number) | Value::Timestamp(number) => number.to_string(),
+            Value::Int(number) | Value::Time(number) => number.to_string(),
+            Value::BigInt(number) => number.to_string(),
+            Value::Date(days) => format_count(i64::from(*days)),
+            Value::Timestamp(millis) => format_count(*millis),
             Value::Double(number) => format_double(*number),
             Value::Decimal(number) => number.to_string(),
             Value::Text(text) => text.to_string(),

@@ -2,6 +2,7 @@
 
 mod codec;
 mod delimited;
+mod framing;
 mod kafka;
 mod registry;
 mod schema;
@@ -15,6 +16,8 @@ use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 pub(crate) use codec::{SchemaCodec, field_index};
+pub use framing::FramedRecord;
+pub(crate) use framing::{SchemaReference, frame, last_header};
 pub use registry::SchemaLookup;
 use registry::TopicSchemas;
 pub(crate) use registry::{Registry, SchemaOptions};
@@ -67,6 +70,14 @@ impl KeyOrValue {
         format!("{topic}-{}", self.name())
     }
 
+    /// Returns the name of the record header that can hold the GUID of the key's or the value's schema.
+    pub(crate) fn schema_header(self) -> &'static str {
+        match self {
+            KeyOrValue::Key => schema_formats::wire_format::KEY_HEADER,
+            KeyOrValue::Value => schema_formats::wire_format::VALUE_HEADER,
+        }
+    }
+
     /// Returns the names of the SQL options that set the fields of [`SchemaOptions`], in the order of those fields.
     pub(crate) fn schema_option_names(self) -> [&'static str; 3] {
         match self {
@@ -91,8 +102,8 @@ pub(crate) struct SerdeLayout {
     pub(crate) columns: Vec<(String, Type)>,
     /// Whether a single column is wrapped in an object.
     pub(crate) wraps_single_value: bool,
-    /// Whether a number with a fraction is unreadable as an integer. If false, it is truncated, as in ksqlDB.
-    pub(crate) rejects_fractions: bool,
+    /// The option `TRUNCATE_FRACTIONS`, if the declaration has it. See [`SerdeLayout::rejects_fractions`].
+    pub(crate) truncates_fractions: Option<bool>,
     /// Whether a well-formed record fails a query if a column that the query uses does not fit its type. If false, the
     /// record is unreadable. Set only in the layout of values, and applies to their keys too.
     pub(crate) fails_on_type_mismatch: bool,
@@ -176,10 +187,15 @@ impl SerdeLayout {
             format,
             columns,
             wraps_single_value,
-            rejects_fractions: false,
+            truncates_fractions: None,
             fails_on_type_mismatch: false,
             schemas: None,
         }
+    }
+
+    /// Returns whether a number with a fraction is unreadable as an integer, instead of being truncated.
+    pub(crate) fn rejects_fractions(&self) -> bool {
+        self.truncates_fractions != Some(true)
     }
 
     /// Returns whether both layouts serialize equal values to equal bytes.
@@ -231,7 +247,7 @@ impl SerdeLayout {
     /// its schema again when it first writes a record.
     pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> SerdeLayout {
         let mut layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
-        layout.rejects_fractions = self.rejects_fractions;
+        layout.truncates_fractions = self.truncates_fractions;
         layout.fails_on_type_mismatch = self.fails_on_type_mismatch;
         match self.schemas.as_deref() {
             Some(old) => layout.with_schemas(
@@ -387,9 +403,14 @@ impl SerdeLayout {
                 }
                 Some(())
             }
-            Format::Delimited(delimiter) => {
-                delimited::decode_line(bytes, delimiter, &self.columns, is_needed, found)
-            }
+            Format::Delimited(delimiter) => delimited::decode_line(
+                bytes,
+                delimiter,
+                &self.columns,
+                self.rejects_fractions(),
+                is_needed,
+                found,
+            ),
             Format::Json => {
                 let json = std::str::from_utf8(bytes).ok()?;
                 self.decode_json(Reader::new(json), is_needed, found)
@@ -407,7 +428,7 @@ impl SerdeLayout {
         is_needed: impl Fn(usize) -> bool,
         mut found: impl FnMut(usize, Value),
     ) -> Option<()> {
-        reader.rejects_fractions = self.rejects_fractions;
+        reader.rejects_fractions = self.rejects_fractions();
         reader.nested_values_left = crate::limits::NESTED_VALUES_MAX;
 
         match &self.columns[..] {

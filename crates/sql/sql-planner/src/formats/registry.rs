@@ -1,14 +1,16 @@
 //! Resolves the schemas used to read and write records.
 //!
-//! A record is read with the schema whose ID it carries. A record is written with the first of these that exists:
+//! A record is read with the schema whose ID or GUID it carries. It is written with the first of these that exists:
 //! 1. The schema given by `KEY_SCHEMA_ID` or `VALUE_SCHEMA_ID`.
 //! 2. The schema derived from the columns, if it is registered under the topic's subject.
 //! 3. The subject's latest schema, which another writer registered.
 
 use super::codec::SchemaCodec;
+use super::framing::SchemaReference;
 use super::schema::SchemaToRegister;
 use crate::error::FormatError;
 use crate::types::Type;
+use schema_formats::registry::Guid;
 use schema_formats::{Schema, SchemaType, wire_format};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,6 +28,9 @@ pub trait SchemaLookup: Send + Sync {
     /// Returns the schema with this ID. Called for every record, so implementations must cache known schemas.
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
 
+    /// Returns the schema with this GUID. Called for every record that has one, so implementations must cache it.
+    fn schema_by_guid(&self, guid: Guid) -> Result<Option<Arc<Schema>>, FormatError>;
+
     /// Returns the schema ID of the subject's latest version.
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError>;
 
@@ -33,8 +38,8 @@ pub trait SchemaLookup: Send + Sync {
     fn lookup_id(&self, schema: &SchemaToRegister) -> Result<Option<i32>, FormatError>;
 }
 
-/// A schema ID and, for Protobuf, the index path of a message in that schema.
-type CodecKey = (i32, Vec<usize>);
+/// A schema and, for Protobuf, the index path of a message in that schema.
+type CodecKey = (SchemaReference, Vec<usize>);
 
 /// A schema registry client with a codec cache.
 #[derive(Clone)]
@@ -57,13 +62,20 @@ impl Registry {
         }
     }
 
-    /// Fetches the schema whose ID a key or value carries, so that the schema is cached. Fails if the registry cannot
-    /// be queried.
+    /// Fetches the schema that a framed key or value refers to, so that the schema is cached. Fails if the registry
+    /// cannot be queried.
     pub(crate) fn fetch_schema_for(&self, bytes: &[u8]) -> Result<(), FormatError> {
-        if let Some((id, _)) = wire_format::split_schema_id(bytes) {
-            self.schemas.schema_by_id(id)?;
+        if let Some((reference, _)) = SchemaReference::split(bytes) {
+            self.schema(reference)?;
         }
         Ok(())
+    }
+
+    fn schema(&self, reference: SchemaReference) -> Result<Option<Arc<Schema>>, FormatError> {
+        match reference {
+            SchemaReference::Id(id) => self.schemas.schema_by_id(id),
+            SchemaReference::Guid(guid) => self.schemas.schema_by_guid(guid),
+        }
     }
 
     /// Decodes a key or value and returns its codec and JSON text. Returns `None` if the bytes are not valid data for a
@@ -73,8 +85,8 @@ impl Registry {
         bytes: &[u8],
         target: Option<&Type>,
     ) -> Option<(Arc<SchemaCodec>, String)> {
-        let (id, data) = wire_format::split_schema_id(bytes)?;
-        let schema = self.schemas.schema_by_id(id).ok()??;
+        let (reference, data) = SchemaReference::split(bytes)?;
+        let schema = self.schema(reference).ok()??;
 
         let is_protobuf = schema.kind() == SchemaType::Protobuf;
         let (message, data) = if is_protobuf {
@@ -83,7 +95,9 @@ impl Registry {
             (Vec::new(), data)
         };
 
-        let codec = self.get_or_create_codec((id, message), schema).ok()?;
+        let codec = self
+            .get_or_create_codec((reference, message), schema)
+            .ok()?;
         let json = codec.decode_to_json(data, target)?;
         Some((codec, json))
     }
@@ -124,7 +138,7 @@ impl Registry {
             (Schema::Avro(_) | Schema::Json(_), _) => Vec::new(),
         };
 
-        self.get_or_create_codec((id, message), schema)
+        self.get_or_create_codec((SchemaReference::Id(id), message), schema)
     }
 
     fn get_or_create_codec(

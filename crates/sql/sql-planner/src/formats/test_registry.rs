@@ -1,11 +1,12 @@
 //! In-memory schema registry for testing SQL statements. Does not check compatibility.
 
 use super::{SchemaLookup, SchemaToRegister};
+use schema_formats::registry::Guid;
 use schema_formats::{Schema, ValidationError};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// An in-memory schema registry.
+/// An in-memory schema registry. The GUID of a schema has the numeric value of its ID.
 #[derive(Default)]
 pub struct TestRegistry(Mutex<RegistryState>);
 
@@ -73,6 +74,10 @@ impl TestRegistry {
 impl SchemaLookup for TestRegistry {
     fn schema_by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, crate::FormatError> {
         Ok(self.lock_state().schemas.get(&id).cloned())
+    }
+
+    fn schema_by_guid(&self, guid: Guid) -> Result<Option<Arc<Schema>>, crate::FormatError> {
+        i32::try_from(guid.0).map_or(Ok(None), |id| self.schema_by_id(id))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, crate::FormatError> {

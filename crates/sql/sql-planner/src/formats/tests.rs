@@ -109,7 +109,11 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
     // Infer a stream from a topic that has Protobuf keys. Each key field must become its own key column, as it would in
     // `CREATE STREAM`. Otherwise, the inferred stream could not be stored as a `CREATE STREAM` statement.
     catalog
-        .infer_stream("GUESSED", "p", &[(value.as_deref(), value.as_deref())])
+        .infer_stream(
+            "GUESSED",
+            "p",
+            &[crate::SampleRecord::new(value.as_deref(), value.as_deref())],
+        )
         .expect("the registry lookup should succeed");
     assert!(
         catalog
@@ -127,7 +131,10 @@ fn undeclared_topic_infers_columns_from_schemas() {
         .infer_stream(
             "R",
             "r",
-            &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&ENCODED_FARE_12_50))],
+            &[crate::SampleRecord::new(
+                Some(&[0, 0, 0, 0, 2, 14]),
+                Some(&ENCODED_FARE_12_50),
+            )],
         )
         .expect("the registry lookup should succeed");
     assert_eq!(
@@ -246,12 +253,71 @@ fn table_with_schema_based_keys_is_repartitioned_for_join() {
     );
 }
 
+/// Returns a record whose key and value name their schemas, 2 and 1, only in headers.
+fn record_with_schema_headers() -> crate::SampleRecord {
+    let header = |name: &str, guid: u128| {
+        let value = [&[1][..], &guid.to_be_bytes()].concat();
+        (name.to_owned(), Some(value))
+    };
+
+    crate::SampleRecord {
+        key: Some(vec![14]),
+        value: Some(ENCODED_FARE_12_50[5..].to_vec()),
+        headers: crate::Headers(vec![
+            header("__key_schema_id", 2),
+            ("trace".to_owned(), None),
+            header("__value_schema_id", 1),
+        ]),
+    }
+}
+
+#[test]
+fn schemas_that_headers_name_are_read_and_not_passed_on() {
+    let (mut catalog, registry) =
+        catalog_with_schemas(&[("r-value", FARE_SCHEMA), ("r-key", "\"int\"")]);
+    let sample = record_with_schema_headers();
+    let stray = crate::SampleRecord::new(None, Some(b"garbage"));
+    catalog
+        .infer_stream("R", "r", &[stray, sample.clone()])
+        .unwrap();
+
+    let statement = "CREATE STREAM o AS SELECT key, fare * 2 AS twice FROM r";
+    let StatementOutcome::StartPersistentQuery(query) = execute_statement(&mut catalog, statement)
+    else {
+        panic!("expected a persistent query")
+    };
+    registry.register_if_absent(&query.into).unwrap();
+    let mut driver = TestDriver::new(&query.topology("app").unwrap());
+    let record = TestRecord {
+        key: sample.key,
+        value: sample.value,
+        headers: sample.headers,
+        ..TestRecord::default()
+    };
+    driver.pipe_record("r", record).unwrap();
+
+    let written = driver.read_records("O").remove(0);
+    assert_eq!(query.into.key_to_json(&written.key.unwrap()).unwrap(), "7");
+    assert_eq!(
+        query.into.value_to_json(&written.value.unwrap()).unwrap(),
+        r#"{"TWICE":25.00}"#
+    );
+    assert_eq!(written.headers.0, [("trace".to_owned(), None)]);
+}
+
 struct UnreachableRegistry;
 
 impl crate::SchemaLookup for UnreachableRegistry {
     fn schema_by_id(
         &self,
         _: i32,
+    ) -> Result<Option<Arc<schema_formats::Schema>>, crate::FormatError> {
+        Err("no answer".into())
+    }
+
+    fn schema_by_guid(
+        &self,
+        _: schema_formats::registry::Guid,
     ) -> Result<Option<Arc<schema_formats::Schema>>, crate::FormatError> {
         Err("no answer".into())
     }

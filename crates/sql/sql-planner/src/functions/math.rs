@@ -13,8 +13,8 @@ const EARTH_RADIUS_MILES: f64 = 3959.0;
 pub(super) const MATH_FUNCTIONS: &[Function] = &[
     Function::new("ABS", "N -> N", "the absolute value", |a, _| {
         Some(match &a[0] {
-            Value::Int(number) => Value::Int(number.wrapping_abs()),
-            Value::BigInt(number) => Value::BigInt(number.wrapping_abs()),
+            Value::Int(number) => Value::Int(number.checked_abs()?),
+            Value::BigInt(number) => Value::BigInt(number.checked_abs()?),
             Value::Double(number) => Value::Double(number.abs()),
             Value::Decimal(number) => Value::decimal(Decimal {
                 unscaled: number.unscaled.abs(),
@@ -177,13 +177,9 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
     if let Value::Double(number) = arguments[0]
         && !number.is_finite()
     {
-        // NaN and the infinities have no decimal form. Without a number of places, the result is a BIGINT.
+        // NaN and the infinities have no decimal form, and do not fit the BIGINT that a call without places returns.
         let has_places = arguments.len() > 1;
-        return Some(if has_places {
-            number.into()
-        } else {
-            Value::BigInt(number as i64)
-        });
+        return has_places.then_some(number.into());
     }
 
     let number = to_decimal(&arguments[0])?;
@@ -200,7 +196,7 @@ fn round_to_digits(arguments: &[Value], ty: &Type, rounding: Rounding) -> Option
         Type::Decimal(precision, scale) => {
             Value::decimal(rounded.round_to_type(*precision, *scale)?)
         }
-        _ => Value::BigInt(rounded.integer_part() as i64),
+        _ => Value::BigInt(rounded.integer_part().try_into().ok()?),
     })
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A date is a number of days and a time or timestamp is a number of milliseconds. Each may also be an ISO 8601 string.
 
+use crate::decimal::Decimal;
 use crate::time::MS_PER_DAY;
 use crate::types::Type;
 use crate::value::Value;
@@ -53,17 +54,51 @@ impl Value {
     }
 }
 
-/// Parses the text of a number, or the contents of a string, as an integer, date or time.
-pub(super) fn from_text(text: &str, ty: &Type) -> Option<Value> {
-    if let Ok(number) = text.parse() {
-        return from_integer(number, ty);
+/// Returns whether `text` is a number that is not an integer.
+pub(crate) fn has_fraction(text: &str) -> bool {
+    Decimal::parse(text.trim()).is_some_and(|number| number.has_fraction())
+}
+
+/// Returns whether `text` is a date of the years 1900 to 2099 without separators, such as `20270109`.
+pub(crate) fn is_basic_date(text: &str) -> bool {
+    text.len() == "YYYYMMDD".len()
+        && (text.starts_with("19") || text.starts_with("20"))
+        && text.parse::<Date>().is_ok()
+}
+
+/// Parses the contents of a JSON string. Digits that spell a date or a time of day are not taken for a number.
+pub(super) fn from_string(text: &str, ty: &Type) -> Option<Value> {
+    let spells_time = match (ty, text.len()) {
+        (Type::Date | Type::Timestamp, 8) | (Type::Time, 6) => true,
+        // A date followed by hours, minutes or seconds. It is unreadable, because ISO 8601 requires a `T` between them.
+        (Type::Date | Type::Timestamp, 10 | 12 | 14) => text.get(..8).is_some_and(is_basic_date),
+        _ => false,
+    };
+
+    if spells_time && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        from_iso_8601(text, ty)
+    } else {
+        from_text(text, ty)
     }
+}
+
+/// Parses text as an integer, date or time. A number is a count of days or milliseconds.
+pub(crate) fn from_text(text: &str, ty: &Type) -> Option<Value> {
+    match (text.parse(), ty) {
+        (Ok(number), _) => from_integer(number, ty),
+        (Err(_), Type::Date | Type::Time | Type::Timestamp) => from_iso_8601(text, ty),
+        (Err(_), _) => crate::cast::parse_value(text, ty),
+    }
+}
+
+/// Parses an ISO 8601 date, time or timestamp. Returns `None` for any other type.
+pub(crate) fn from_iso_8601(text: &str, ty: &Type) -> Option<Value> {
     let number = match ty {
         Type::Timestamp => parse_timestamp(text)?,
         // The date is taken as written, regardless of a time and an offset after it.
         Type::Date => epoch_ms(Pieces::parse(text).ok()?.date(), Time::midnight())? / MS_PER_DAY,
         Type::Time => parse_timestamp(&["1970-01-01T", text].concat())?.rem_euclid(MS_PER_DAY),
-        _ => return crate::cast::parse_value(text, ty),
+        _ => return None,
     };
     from_integer(number, ty)
 }

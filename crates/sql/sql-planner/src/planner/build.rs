@@ -313,6 +313,12 @@ impl PlanTopologyBuilder<'_> {
             .stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
         topic.try_decode(move |raw| {
             check_record_size(raw)?;
+            let framed = reader.frame(raw);
+            let raw = &streams_dsl::RawEvent {
+                key: framed.key(),
+                value: framed.value(),
+                ..*raw
+            };
             reader
                 .fetch_schemas(raw)
                 .map_err(|error| TaskError::Unavailable(error.into()))?;
@@ -749,7 +755,7 @@ fn finalize_aggregates<K: MaybeWindowedKey>(
     let key_count = group.group_exprs.len();
     let used_keys = used_key_columns(plan, group);
 
-    let rows = states.map_values(move |key: &K, Row(states): &Row| {
+    let rows = states.try_map_values(move |key: &K, Row(states): &Row| {
         let mut row = Vec::with_capacity(key_count + WINDOW_BOUND_COUNT + calls.len());
         row.resize(key_count + WINDOW_BOUND_COUNT, Value::Null);
 
@@ -765,10 +771,10 @@ fn finalize_aggregates<K: MaybeWindowedKey>(
             row[key_count + 1] = Value::BigInt(end.0);
         }
         for (call, state) in calls.iter().zip(states) {
-            row.push(call.result(state));
+            row.push(call.result(state)?);
         }
 
-        Row(row)
+        Ok(Row(row))
     });
 
     match group.having.clone() {

@@ -8,6 +8,7 @@ use crate::compile::{UserDefinedTypes, suggest_name};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, KeyOrValue, Registry, SchemaLookup};
+use crate::layout_version::LayoutVersion;
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
 use crate::names::{Identifier, TypeName, stored_name};
 use crate::parser::{Parser, ViewStatement, parse_create_view};
@@ -45,10 +46,8 @@ pub struct Catalog {
     view_planner: Option<Arc<dyn ViewPlanner>>,
     /// Whether [`Catalog::restore`] is currently replaying a statement that was accepted earlier.
     is_restoring: bool,
-    /// See [`SourceResolver::indexes_distinct_values`].
-    indexes_distinct_values: bool,
-    /// See [`SourceResolver::has_value_sets`].
-    has_value_sets: bool,
+    /// The version with which continuous queries are planned.
+    layout_version: LayoutVersion,
 }
 
 /// The kind of listing that a `SHOW` or `DESCRIBE` statement returns.
@@ -191,8 +190,7 @@ impl Catalog {
             registry: None,
             view_planner: None,
             is_restoring: false,
-            indexes_distinct_values: true,
-            has_value_sets: true,
+            layout_version: LayoutVersion::LATEST,
         }
     }
 
@@ -236,23 +234,15 @@ impl Catalog {
     ///
     /// # Errors
     ///
-    /// Fails if a value carries a schema ID and the registry cannot be queried.
+    /// Fails if the values refer to schemas and the registry cannot be queried.
     pub fn infer_stream(
         &mut self,
         name: &str,
         topic: &str,
-        samples: &[crate::SampleRecord<'_>],
+        samples: &[crate::SampleRecord],
     ) -> Result<()> {
-        let first_value = samples.iter().find_map(|(_, value)| *value);
-        if let Some(registry) = &self.registry
-            && let Some(value) = first_value
-        {
-            registry
-                .fetch_schema_for(value)
-                .map_err(|reason| SqlError::new(0, reason))?;
-        }
-
-        let source = crate::infer::infer_source(name, topic, samples, self.registry.as_ref());
+        let source = crate::infer::infer_source(name, topic, samples, self.registry.as_ref())
+            .map_err(|reason| SqlError::new(0, reason))?;
         self.sources.insert(name.to_owned(), Arc::new(source));
         Ok(())
     }
@@ -262,11 +252,9 @@ impl Catalog {
         self.settings.insert(name.to_owned(), value.to_owned());
     }
 
-    /// Makes this catalog plan `COUNT(DISTINCT)` with the state that `layout` describes. `layout` is the result of
-    /// [`PersistentQuery::describe_state_layout`] for a stored query, possibly from an earlier version.
-    pub fn match_distinct_layout(&mut self, layout: &str) {
-        self.indexes_distinct_values = layout.contains(crate::planner::plan::VALUE_INDEX_LAYOUT);
-        self.has_value_sets = layout.contains(crate::planner::plan::VALUE_SETS_LAYOUT);
+    /// Makes this catalog plan continuous queries with the state and the result types of an existing query.
+    pub fn set_layout_version(&mut self, version: LayoutVersion) {
+        self.layout_version = version;
     }
 
     /// Returns the value of a property assigned with `SET`.
@@ -777,12 +765,8 @@ impl SourceResolver for Catalog {
         .cloned()
     }
 
-    fn indexes_distinct_values(&self) -> bool {
-        self.indexes_distinct_values
-    }
-
-    fn has_value_sets(&self) -> bool {
-        self.has_value_sets
+    fn layout_version(&self) -> LayoutVersion {
+        self.layout_version
     }
 
     fn types(&self) -> &UserDefinedTypes {

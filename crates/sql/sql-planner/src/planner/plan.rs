@@ -21,10 +21,6 @@ mod groups;
 pub(crate) use groups::compile_aggregates;
 use groups::{has_aggregate, plan_grouped};
 
-/// The line of a state layout that marks a grouping with a value index.
-pub(crate) const VALUE_INDEX_LAYOUT: &str = "with a value index\n";
-/// The line of a state layout that marks a grouping with value sets.
-pub(crate) const VALUE_SETS_LAYOUT: &str = "with value sets\n";
 /// The number of columns that hold a window's bounds: `WINDOWSTART` and `WINDOWEND`.
 pub(crate) const WINDOW_BOUND_COUNT: usize = 2;
 

@@ -4,11 +4,14 @@
 use crate::aggregates::EXACT_SUMS_LAYOUT;
 use crate::expr::Expr;
 use crate::formats::SerdeLayout;
+use crate::layout_version::{
+    LayoutVersion, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, WIDE_SUM_LAYOUT,
+};
 use crate::named_relations::NamedRelations;
 use crate::planner::build::{
     MaybeWindowedKey, Partitioning, ResultSink, SerializedKey, add_plan_to_topology, append_window,
 };
-use crate::planner::plan::{Plan, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, empty_row};
+use crate::planner::plan::{Plan, empty_row};
 use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suffix};
 use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
@@ -34,6 +37,7 @@ pub struct PersistentQuery {
     pub kind: &'static str,
     pub(crate) body: QueryBody,
     partitioning: Partitioning,
+    layout_version: LayoutVersion,
     /// The output stream or table.
     pub into: Arc<Source>,
 }
@@ -70,14 +74,20 @@ impl PersistentQuery {
         plan: Plan,
         into: Arc<Source>,
         writer: ResultWriter,
+        layout_version: LayoutVersion,
     ) -> PersistentQuery {
         // Earlier versions ran the same statement with other state, which must not be reused.
         let mut layout = String::new();
         plan.describe_state(&mut layout);
-        let index: String = [VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, EXACT_SUMS_LAYOUT]
-            .into_iter()
-            .filter(|line| layout.contains(line))
-            .collect();
+        let index: String = [
+            VALUE_INDEX_LAYOUT,
+            VALUE_SETS_LAYOUT,
+            EXACT_SUMS_LAYOUT,
+            WIDE_SUM_LAYOUT,
+        ]
+        .into_iter()
+        .filter(|line| layout.contains(line))
+        .collect();
         let bytes = [
             statement.as_bytes(),
             plan.relation.describe_input_schema().as_bytes(),
@@ -93,6 +103,7 @@ impl PersistentQuery {
                 writer: Box::new(writer),
             },
             partitioning: Partitioning::Assumed,
+            layout_version,
             into,
         }
     }
@@ -108,6 +119,7 @@ impl PersistentQuery {
             kind: if view.is_table { "CTAS" } else { "CSAS" },
             body: QueryBody::View(dataflow),
             partitioning: Partitioning::Assumed,
+            layout_version: LayoutVersion::LATEST,
             into: view,
         }
     }
@@ -135,6 +147,12 @@ impl PersistentQuery {
     #[must_use]
     pub fn partitioning(&self) -> Partitioning {
         self.partitioning
+    }
+
+    /// Returns the version with which the statement must be planned again. A view depends on its stored plan instead.
+    #[must_use]
+    pub fn layout_version(&self) -> LayoutVersion {
+        self.layout_version
     }
 
     /// Returns the input topics.
@@ -295,9 +313,23 @@ pub(crate) struct ResultWriter {
     pub(crate) time: Option<(Expr, TimeColumn)>,
     pub(crate) keys: KeyRowDecoder,
     pub(crate) window: Option<KeyWindowType>,
+    /// The headers that name the schema of an input key or value which the query encodes again.
+    pub(crate) stale_headers: Vec<&'static str>,
 }
 
 impl ResultWriter {
+    /// Returns the headers of a result. A reader would prefer a stale schema header to the result's own schema ID.
+    fn output_headers<'h>(&self, input: &'h Headers) -> Cow<'h, Headers> {
+        let is_stale = |name: &str| self.stale_headers.contains(&name);
+        if !input.0.iter().any(|(name, _)| is_stale(name)) {
+            return Cow::Borrowed(input);
+        }
+
+        let mut headers = input.clone();
+        headers.0.retain(|(name, _)| !is_stale(name));
+        Cow::Owned(headers)
+    }
+
     /// Replaces the computed values that do not fit their columns with `NULL`. A plain column, such as the result of an
     /// aggregate, is kept, so that it stops the query when it is encoded.
     fn discard_failed_expressions(&self, values: &mut [Value]) {
@@ -485,10 +517,11 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
         let writer = &*self.writer;
         let key = writer.output_key(record.key, record.value.as_ref())?;
         let key = key.as_deref();
+        let headers = writer.output_headers(record.headers);
 
         // A record without a value is forwarded as a tombstone.
         let Some(Row(row)) = record.value else {
-            return context.forward_borrowed(key, &None, record.timestamp, record.headers);
+            return context.forward_borrowed(key, &None, record.timestamp, &headers);
         };
 
         let Some(timestamp) = writer.output_timestamp(row, record.timestamp) else {
@@ -501,7 +534,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
         writer.discard_failed_expressions(&mut self.values);
         let value = encode_for_topic(&writer.value, &self.values)?;
 
-        context.forward_borrowed(key, &value, timestamp, record.headers)
+        context.forward_borrowed(key, &value, timestamp, &headers)
     }
 }
 

@@ -12,7 +12,7 @@ mod layout;
 use crate::ast::DeclaredColumnRole;
 use crate::error::FormatError;
 use crate::expr::Expr;
-use crate::formats::{Format, SerdeLayout};
+use crate::formats::{Format, FramedRecord, SerdeLayout, last_header};
 use crate::json::ColumnSink;
 use crate::planner::build::SerializedKey;
 use crate::planner::local::PACKED_OFFSET_BITS;
@@ -144,6 +144,12 @@ impl SourceReader {
             time,
             source,
         }
+    }
+
+    /// Returns the key and the value in the form that the other methods take.
+    pub(crate) fn frame<'a>(&self, raw: &RawEvent<'a>) -> FramedRecord<'a> {
+        self.source
+            .frame_with_headers(raw.key, raw.value, raw.headers)
     }
 
     /// Fetches the schemas that a record refers to, so that a registry failure is not mistaken for a malformed record.
@@ -307,19 +313,11 @@ impl SourceReader {
     fn read_headers(&self, headers: &Headers, row: &mut impl ColumnSink) {
         for &index in &self.header_columns {
             let value = match &self.source.columns[index].role {
-                DeclaredColumnRole::Header(name) => last_header_value(headers, name),
+                DeclaredColumnRole::Header(name) => bytes_or_null(last_header(headers, name)),
                 _ => all_headers(headers),
             };
             row.put_value(index, value);
         }
-    }
-}
-
-/// Returns the value of the header `name`, or `NULL`. If several headers have that name, the last one wins.
-fn last_header_value(headers: &Headers, name: &str) -> Value {
-    match headers.0.iter().rfind(|(key, _)| key == name) {
-        Some((_, value)) => bytes_or_null(value.as_deref()),
-        None => Value::Null,
     }
 }
 

@@ -5,6 +5,7 @@ use crate::compile::{Column, ColumnRole, UserDefinedTypes};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, KeyOrValue, SerdeLayout};
+use crate::layout_version::LayoutVersion;
 use crate::planner::plan::{Plan, has_column};
 use crate::source::{KeyWindowType, PSEUDO_COLUMNS, Source};
 use crate::types::Type;
@@ -106,10 +107,7 @@ pub(crate) trait SourceResolver {
     fn clock(&self) -> Clock;
     /// Returns the value of a `SET` property.
     fn setting(&self, name: &str) -> Option<&str>;
-    /// Returns false for a query whose existing state keeps the values of `COUNT(DISTINCT)` inside each group.
-    fn indexes_distinct_values(&self) -> bool;
-    /// Returns false for a query whose existing state keeps those values inside each hopping or session window.
-    fn has_value_sets(&self) -> bool;
+    fn layout_version(&self) -> LayoutVersion;
 }
 
 impl Relation {

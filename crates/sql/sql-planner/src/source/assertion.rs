@@ -39,7 +39,8 @@ impl Source {
                 wraps == Some(self.value.wraps_single_value)
             }
             "TRUNCATE_FRACTIONS" => {
-                expected.truncates_fractions(self.value.format)? != self.value.rejects_fractions
+                expected.truncates_fractions(self.value.format)?
+                    == Some(!self.value.rejects_fractions())
             }
             "ON_TYPE_MISMATCH" => {
                 expected.fails_on_type_mismatch()? == self.value.fails_on_type_mismatch

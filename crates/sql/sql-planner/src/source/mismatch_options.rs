@@ -5,12 +5,12 @@ use crate::formats::Format;
 use crate::source::with_clause::WithClauseOptions;
 
 impl WithClauseOptions {
-    /// Parses the `TRUNCATE_FRACTIONS` option, which is true by default.
-    pub(super) fn truncates_fractions(&self, format: Format) -> Result<bool> {
+    /// Parses the `TRUNCATE_FRACTIONS` option, if it is given.
+    pub(super) fn truncates_fractions(&self, format: Format) -> Result<Option<bool>> {
         let Some((at, value)) = self.entries.get("TRUNCATE_FRACTIONS") else {
-            return Ok(true);
+            return Ok(None);
         };
-        if !matches!(format, Format::Json | Format::SchemaBased(_)) {
+        if matches!(format, Format::Kafka | Format::None) {
             return error_at(
                 *at,
                 format!(
@@ -22,6 +22,7 @@ impl WithClauseOptions {
         value
             .to_lowercase()
             .parse()
+            .map(Some)
             .or_else(|_| error_at(*at, "TRUNCATE_FRACTIONS must be true or false"))
     }
 

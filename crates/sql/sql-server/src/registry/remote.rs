@@ -3,7 +3,7 @@
 use crate::registry::schema_cache::ParsedSchemaCache;
 use parking_lot::Mutex;
 use schema_formats::Schema;
-use schema_formats::registry::VersionSelector;
+use schema_formats::registry::{Guid, VersionSelector};
 use schema_registry::{RegistryClient, RegistryClientError};
 use sql_planner::{FormatError, SchemaToRegister};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use types::ConfigError;
 pub struct RemoteRegistry {
     client: RegistryClient,
     cache: Mutex<ParsedSchemaCache>,
+    cache_by_guid: Mutex<ParsedSchemaCache<Guid>>,
 }
 
 impl RemoteRegistry {
@@ -28,6 +29,7 @@ impl RemoteRegistry {
         Ok(RemoteRegistry {
             client: RegistryClient::new(url, config)?,
             cache: Mutex::default(),
+            cache_by_guid: Mutex::default(),
         })
     }
 
@@ -68,6 +70,12 @@ impl sql_planner::SchemaLookup for RemoteRegistry {
         self.cache
             .lock()
             .get(id, || block_on(|| self.client.schema_by_id(id)))
+    }
+
+    fn schema_by_guid(&self, guid: Guid) -> Result<Option<Arc<Schema>>, FormatError> {
+        self.cache_by_guid
+            .lock()
+            .get(guid, || block_on(|| self.client.schema_by_guid(guid)))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {

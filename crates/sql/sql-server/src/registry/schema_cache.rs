@@ -10,20 +10,29 @@ use tokio::time::Instant;
 /// Capacity of the parsed schema cache. The cache is cleared when full.
 pub(super) const MAX_PARSED_SCHEMAS: usize = 1000;
 
-#[derive(Default)]
-pub(super) struct ParsedSchemaCache {
-    pub(super) parsed: BTreeMap<i32, Arc<Schema>>,
-    pub(super) unknown: MissingSchemaIds,
+/// The schemas, or other answers of the registry, by an ID of type `K`.
+pub(super) struct ParsedSchemaCache<K = i32, V = Schema> {
+    pub(super) parsed: BTreeMap<K, Arc<V>>,
+    pub(super) unknown: MissingSchemaIds<K>,
 }
 
-impl ParsedSchemaCache {
+impl<K, V> Default for ParsedSchemaCache<K, V> {
+    fn default() -> Self {
+        ParsedSchemaCache {
+            parsed: BTreeMap::new(),
+            unknown: MissingSchemaIds::default(),
+        }
+    }
+}
+
+impl<K: Copy + Ord, V> ParsedSchemaCache<K, V> {
     /// Returns the schema with this ID from the cache, or calls `fetch` to get it from the registry. A failed fetch is
     /// not cached, so a registry error is never mistaken for an unknown ID.
     pub(super) fn get(
         &mut self,
-        id: i32,
-        fetch: impl FnOnce() -> Result<Option<Schema>, FormatError>,
-    ) -> Result<Option<Arc<Schema>>, FormatError> {
+        id: K,
+        fetch: impl FnOnce() -> Result<Option<V>, FormatError>,
+    ) -> Result<Option<Arc<V>>, FormatError> {
         if let Some(schema) = self.parsed.get(&id) {
             return Ok(Some(Arc::clone(schema)));
         }
@@ -55,17 +64,25 @@ pub(super) const UNKNOWN_ID_TTL: Duration = Duration::from_secs(1);
 pub(super) const UNKNOWN_MAX: usize = 100;
 
 /// Schema IDs that were recently looked up and not found.
-#[derive(Default)]
-pub(super) struct MissingSchemaIds {
-    pub(super) ids: BTreeSet<i32>,
+pub(super) struct MissingSchemaIds<K> {
+    pub(super) ids: BTreeSet<K>,
     pub(super) last_cleared_at: Option<Instant>,
 }
 
-impl MissingSchemaIds {
+impl<K> Default for MissingSchemaIds<K> {
+    fn default() -> Self {
+        MissingSchemaIds {
+            ids: BTreeSet::new(),
+            last_cleared_at: None,
+        }
+    }
+}
+
+impl<K: Ord> MissingSchemaIds<K> {
     /// Returns whether the registry should be queried for the unknown schema `id`. Lookups are throttled separately for
     /// each ID. With a single throttle for all IDs, a schema registered right after another one would not be looked up
     /// in time, and its records would be skipped.
-    pub(super) fn should_look_up(&mut self, id: i32, now: Instant) -> bool {
+    pub(super) fn should_look_up(&mut self, id: K, now: Instant) -> bool {
         if self
             .last_cleared_at
             .is_none_or(|since| now - since >= UNKNOWN_ID_TTL)

@@ -315,6 +315,8 @@ impl Session {
             [] => Vec::new(),
             // A header holds the exact values of a view's row, and only the scan reads it.
             [row] if lookup.table.is_view && row.has_headers => return Ok(None),
+            // A header can also name the row's schema.
+            [row] if lookup.table.uses_registry() && row.has_headers => return Ok(None),
             [row] => match lookup.decode(&mut self.catalog, row)? {
                 Some(row) => vec![row],
                 // The scan reports the unreadable record.

@@ -199,8 +199,12 @@ impl SourceReader {
         record: SourceRecord<'_>,
         context: &mut StageContext<'_, '_>,
     ) -> RunResult<()> {
-        let key = record.key.map(Vec::as_slice);
-        let value = record.value.as_deref();
+        let framed = self.source.frame_with_headers(
+            record.key.map(Vec::as_slice),
+            record.value.as_deref(),
+            record.headers,
+        );
+        let (key, value) = (framed.key(), framed.value());
 
         let row_time_ms = match self.decode(key, value, record.timestamp) {
             Ok(row_time_ms) => row_time_ms,

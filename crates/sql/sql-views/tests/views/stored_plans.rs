@@ -71,6 +71,21 @@ fn stored_plan_runs_and_writes_the_same_state() {
     }
 }
 
+/// The same query now has `double precision` columns, so its functions have other argument types than the stored ones.
+#[test]
+fn stored_percentiles_of_decimals_keep_their_types() {
+    let stored: Value =
+        serde_json::from_str(include_str!("../../testdata/stored_percentiles.json")).unwrap();
+    let mut fixture = Fixture::new();
+    let query = restore(&mut fixture, &stored, &stored["plan"].to_string()).unwrap();
+
+    fixture.start(Arc::new(query));
+    fixture.write("u", "1", Some(r#"{"g": 1, "d": 1.00}"#));
+    fixture.write("u", "2", Some(r#"{"g": 1, "d": 2.00}"#));
+
+    assert_eq!(fixture.select("SELECT * FROM v").rows, ["1|1.50|3.0"]);
+}
+
 #[test]
 fn plan_of_a_later_version_is_refused() {
     let error = restore(&mut Fixture::new(), &stored_views()[0], r#"{"version": 2}"#).unwrap_err();

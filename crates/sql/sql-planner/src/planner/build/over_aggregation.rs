@@ -184,7 +184,7 @@ impl FrameLayout {
             // A row's frame consists of the row itself and up to `preceding` rows before it.
             arguments.push(&row[self.arguments.clone()]);
             let frame_start = arguments.len().saturating_sub(self.preceding + 1);
-            let aggregated = self.aggregate_frame(&arguments[frame_start..]);
+            let aggregated = self.aggregate_frame(&arguments[frame_start..])?;
 
             let mut result = row[..self.arguments.start].to_vec();
             result.extend(
@@ -203,7 +203,7 @@ impl FrameLayout {
     }
 
     /// Returns the result of each aggregate over `frame`, which holds the aggregate arguments of each row.
-    fn aggregate_frame(&self, frame: &[&[Value]]) -> Vec<Value> {
+    fn aggregate_frame(&self, frame: &[&[Value]]) -> Result<Vec<Value>, TaskError> {
         let mut results = Vec::with_capacity(self.aggregates.len());
 
         for call in &self.aggregates {
@@ -211,10 +211,10 @@ impl FrameLayout {
             for arguments in frame {
                 call.add(&mut state, arguments);
             }
-            results.push(call.result(&state));
+            results.push(call.result(&state)?);
         }
 
-        results
+        Ok(results)
     }
 }
 

@@ -357,7 +357,7 @@ fn count_distinct_keeps_the_state_layout_that_it_was_stored_with() {
     let layout = |stored: Option<&str>| {
         let mut catalog = declare_sources();
         if let Some(stored) = stored {
-            catalog.match_distinct_layout(stored);
+            catalog.set_layout_version(crate::LayoutVersion::from_description(stored));
         }
         let query = start_query(
             &mut catalog,
@@ -384,7 +384,7 @@ fn query_cannot_resume_from_groups_that_are_stored_differently() {
     let plan = |stored: Option<&str>| {
         let mut catalog = declare_sources();
         if let Some(stored) = stored {
-            catalog.match_distinct_layout(stored);
+            catalog.set_layout_version(crate::LayoutVersion::from_description(stored));
         }
 
         let statement = "CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g";

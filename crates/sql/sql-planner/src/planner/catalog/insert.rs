@@ -152,7 +152,12 @@ impl Catalog {
 
         let value = expr.eval_constant(written.pos)?;
         let fits = value_size_bytes(&value, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
-        if fits && let Some(converted) = crate::cast::cast(&value, &expr.ty, to) {
+        let loses_fraction = matches!(to, Type::Int | Type::BigInt)
+            && crate::cast::to_decimal(&value).is_some_and(|number| number.has_fraction());
+        if fits
+            && !loses_fraction
+            && let Some(converted) = crate::cast::cast(&value, &expr.ty, to)
+        {
             return Ok(converted);
         }
 

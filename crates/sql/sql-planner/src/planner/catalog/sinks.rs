@@ -66,7 +66,7 @@ impl Catalog {
         let into = self.register_source(create, created)?;
 
         let kind = if create.is_table { "CTAS" } else { "CSAS" };
-        let query = PersistentQuery::new(kind, text, plan, into, writer);
+        let query = PersistentQuery::new(kind, text, plan, into, writer, self.layout_version);
         Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
     }
 
@@ -188,7 +188,8 @@ impl Catalog {
         }
 
         let writer = create_sink_writer(&mut plan, &into, &key_indexes, &value_indexes);
-        let query = PersistentQuery::new("INSERTQUERY", text, plan, into, writer);
+        let query =
+            PersistentQuery::new("INSERTQUERY", text, plan, into, writer, self.layout_version);
         Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
     }
 }
@@ -494,6 +495,7 @@ fn create_sink_writer(
     plan.mark_used_columns(evaluated);
 
     ResultWriter {
+        stale_headers: stale_schema_headers(&plan.relation.first_source, into, &key),
         key,
         values,
         value: into.value.clone(),
@@ -501,6 +503,21 @@ fn create_sink_writer(
         keys,
         window,
     }
+}
+
+/// Returns the schema headers that do not describe the results. Only the `KAFKA` format copies bytes unchanged.
+fn stale_schema_headers(from: &Source, into: &Source, key: &OutputKey) -> Vec<&'static str> {
+    let copies_keys = matches!(key, OutputKey::Unchanged) && into.key.format == Format::Kafka;
+    let copies_values = from.value.format == Format::Kafka && into.value.format == Format::Kafka;
+
+    let mut stale = Vec::new();
+    if !copies_keys {
+        stale.push(KeyOrValue::Key.schema_header());
+    }
+    if !copies_values {
+        stale.push(KeyOrValue::Value.schema_header());
+    }
+    stale
 }
 
 /// Decides how the keys of `into` are produced from a plan that selects `key_count` key columns.

@@ -1,8 +1,7 @@
 //! Plans `GROUP BY` and aggregate functions.
 
 use super::{
-    GroupByStep, Plan, SelectList, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, WINDOW_BOUND_COUNT,
-    empty_row, has_column, position_to_index,
+    GroupByStep, Plan, SelectList, WINDOW_BOUND_COUNT, empty_row, has_column, position_to_index,
 };
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
@@ -10,6 +9,7 @@ use crate::compile::{CallResolver, Column, Compiler};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::formats::{Format, KeyOrValue, SerdeLayout};
+use crate::layout_version::{LayoutVersion, VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT};
 use crate::planner::relation::{Relation, SourceResolver, numbered_key_columns};
 use crate::source::PSEUDO_COLUMNS;
 use crate::types::Type;
@@ -101,7 +101,8 @@ impl Plan {
 
         let mut row = empty_row(WINDOW_BOUND_COUNT);
         for call in &group.aggregates {
-            row.push(call.result(&call.initial_state()));
+            let result = call.result(&call.initial_state());
+            row.push(result.expect("an aggregate without rows cannot overflow"));
         }
 
         if let Some(having) = &group.having
@@ -164,7 +165,10 @@ impl GroupCompiler<'_> {
             .collect::<Result<Vec<_>>>()?;
 
         let limit = self.collection_limit(written.pos, name)?;
-        let call = AggregateCall::new(written.pos, aggregate, arguments, limit)?;
+        let mut call = AggregateCall::new(written.pos, aggregate, arguments, limit)?;
+        if self.sources.layout_version() >= LayoutVersion::WideSums {
+            call = call.with_wide_sum();
+        }
         Ok(self.add_aggregate_column(call))
     }
 
@@ -429,7 +433,8 @@ fn plan_group_step(
     let has_value_index = can_index && needs_index;
 
     let counts_distinct = aggregates.iter().any(AggregateCall::is_count_distinct);
-    let has_value_sets = !can_index && counts_distinct && sources.has_value_sets();
+    let has_value_sets =
+        !can_index && counts_distinct && sources.layout_version() >= LayoutVersion::ValueSets;
 
     // As in ksqlDB, `GROUP BY` drops a row with a NULL key. `DISTINCT` keeps it, which needs a key
     // format that can represent NULL.
@@ -460,7 +465,7 @@ fn plan_group_step(
 /// Returns whether `call` keeps its values in a value index, if the query's window allows one.
 fn needs_value_index(sources: &dyn SourceResolver, call: &AggregateCall, input: &Relation) -> bool {
     match call.value_index(input.is_table) {
-        Some(ValueIndex::Distinct) => sources.indexes_distinct_values(),
+        Some(ValueIndex::Distinct) => sources.layout_version() >= LayoutVersion::ValueIndex,
         Some(ValueIndex::Min | ValueIndex::Max) => true,
         None => false,
     }

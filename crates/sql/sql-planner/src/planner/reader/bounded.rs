@@ -7,11 +7,10 @@ use super::{SourceReader, extract_timestamp, split_window_suffix};
 use crate::ast::DeclaredColumnRole;
 use crate::decimal::Decimal;
 use crate::error::FormatError;
-use crate::formats::{Format, SerdeLayout};
+use crate::formats::{Format, SchemaReference, SerdeLayout};
 use crate::json::ColumnSink;
 use crate::source::Source;
 use crate::value::Value;
-use schema_formats::wire_format;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -67,8 +66,8 @@ impl DecodeError {
 
 /// Decodes the records of one stream or table, one at a time, with the same rules as a continuous query.
 ///
-/// For each record, call [`RecordDecoder::read_key`] and then [`RecordDecoder::read_value`]. Columns are numbered as in
-/// [`Source::fields`].
+/// For each record, call [`RecordDecoder::read_key`] and then [`RecordDecoder::read_value`], with the key and the value
+/// that [`Source::frame`] returns. Columns are numbered as in [`Source::fields`].
 pub struct RecordDecoder {
     reader: SourceReader,
     row: RowBuffer,
@@ -76,7 +75,7 @@ pub struct RecordDecoder {
     used_columns: Vec<usize>,
     window: Option<(i64, i64)>,
     nested_values_left: usize,
-    schema_ids: BTreeSet<i32>,
+    schema_ids: BTreeSet<SchemaReference>,
 }
 
 #[derive(Clone)]
@@ -155,7 +154,7 @@ impl RecordDecoder {
         let mut is_new = false;
         for (layout, bytes) in [(&source.key, key), (&source.value, value)] {
             if layout.format.needs_registry()
-                && let Some((id, _)) = bytes.and_then(wire_format::split_schema_id)
+                && let Some((id, _)) = bytes.and_then(SchemaReference::split)
                 && self.schema_ids.len() < MAX_SCHEMA_IDS
             {
                 is_new |= self.schema_ids.insert(id);

@@ -109,7 +109,7 @@ impl LayoutDecoder {
     ) -> Option<()> {
         let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
         reader.nested_values_left = *nested_values_left;
-        reader.rejects_fractions = self.layout.rejects_fractions;
+        reader.rejects_fractions = self.layout.rejects_fractions();
 
         let read = match &self.layout.columns[..] {
             [(_, ty)] if !self.layout.wraps_single_value => {
@@ -188,7 +188,7 @@ impl LayoutDecoder {
         }
 
         let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
-        reader.rejects_fractions = self.layout.rejects_fractions;
+        reader.rejects_fractions = self.layout.rejects_fractions();
 
         let mut no_row = Vec::<Value>::new();
         match &self.layout.columns[..] {

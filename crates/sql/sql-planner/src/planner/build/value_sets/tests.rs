@@ -19,7 +19,7 @@ fn plan(window: &str, emit: &str, stored: Option<&str>) -> Arc<PersistentQuery> 
         .execute(source)
         .expect("the source should be declared");
     if let Some(stored) = stored {
-        catalog.match_distinct_layout(stored);
+        catalog.set_layout_version(crate::LayoutVersion::from_description(stored));
     }
     let columns = "k, COUNT(DISTINCT v) AS a, COUNT(v) AS b, COUNT(DISTINCT w) AS c";
     match catalog.execute(&format!(
@@ -185,7 +185,7 @@ fn stored_query_keeps_its_state_layout() {
                 .expect("the topology should build")
         };
         // A subquery can have a value index although the windows have no value sets.
-        let old = plan(window, "", Some(crate::planner::plan::VALUE_INDEX_LAYOUT));
+        let old = plan(window, "", Some(crate::layout_version::VALUE_INDEX_LAYOUT));
         let new = plan(window, "", None);
         assert!(
             layout(&old).contains("[groups-1]") && !layout(&old).contains("sets"),
