@@ -19,12 +19,14 @@ pub const CONSOLE_ROWS_MAX: usize = 10_000;
 /// The console's error for a statement that it cannot run by itself.
 pub const NO_SQL_SERVER: &str = "this statement needs a SQL server, and the cluster has none. Start a node with --sql, or use `thalweg sql`";
 
-/// Returns the console's warning for a result with more than [`CONSOLE_ROWS_MAX`] rows.
+/// Returns the line that ends a result with more than [`CONSOLE_ROWS_MAX`] rows in the console.
 #[must_use]
-pub fn console_row_limit_warning() -> String {
-    format!(
+pub fn console_row_limit_line() -> serde_json::Value {
+    let warning = format!(
         "the query was stopped after {CONSOLE_ROWS_MAX} rows; use `thalweg sql` for larger results"
-    )
+    );
+
+    serde_json::json!({"warning": warning, "is_incomplete": true})
 }
 
 /// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
@@ -122,7 +124,8 @@ pub struct ServerArgs {
 /// `thalweg-sql console-statement`.
 ///
 /// The process responds with JSON lines. It first writes `{"topics": [..]}`, before it reads any record. It then writes
-/// the result in the format described at `console::SqlExecutor`. If the statement fails, it writes `{"error": ".."}`.
+/// the result in the format described at `console::SqlExecutor`, except that a row is an array of its JSON values. If
+/// the statement fails, it writes `{"error": ".."}`.
 #[derive(Serialize, Deserialize)]
 pub struct ConsoleStatement {
     /// How to connect to the Kafka cluster that the console serves.

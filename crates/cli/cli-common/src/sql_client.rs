@@ -1,6 +1,7 @@
 //! The client of the SQL server's HTTP API, used by the shell and the console.
 
 mod discovery;
+mod json_rows;
 
 use crate::output::Failure;
 use auth::{Credentials, Secret};
@@ -11,6 +12,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, Response, StatusCode, Uri};
+pub use json_rows::{JsonRowEncoder, json_cells};
 use network::{HttpClient, HttpError, TlsClient, TlsSettings};
 use serde_json::Value;
 use std::fmt::Display;

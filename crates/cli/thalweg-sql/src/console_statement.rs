@@ -9,8 +9,7 @@ mod cluster_authorizer;
 use auth::{Credentials, Secret};
 use cli_common::output::{self, Failure};
 use cli_common::sql::{
-    CONSOLE_ROWS_MAX, ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER,
-    console_row_limit_warning,
+    CONSOLE_ROWS_MAX, ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER, console_row_limit_line,
 };
 use cli_common::time::now_ms;
 use cluster_authorizer::{ClusterAuthorizer, console_users};
@@ -92,7 +91,7 @@ async fn execute_statement(mut session: Session, statement: &str) -> Result<(), 
         StatementResult::Listing { columns, rows } => {
             write_json_line(&json!({"columns": columns}))?;
             for row in &rows {
-                write_json_line(&json!({"row": row}))?;
+                write_json_line(&json!(row))?;
             }
             Ok(())
         }
@@ -111,7 +110,9 @@ async fn write_query_result(query: sql_server::Query) -> Result<(), Error> {
 
     let mut rows = JsonRowWriter::new(&query.columns(), query.is_continuous())?;
     let warnings = match query.run(&mut rows).await {
-        Err(Error::Disconnected) if rows.is_full() => vec![console_row_limit_warning()],
+        Err(Error::Disconnected) if rows.is_full() => {
+            return write_json_line(&console_row_limit_line());
+        }
         result => result?,
     };
 
@@ -125,7 +126,7 @@ fn write_json_line(line: &Json) -> Result<(), Error> {
     output::print_json_line(line).map_err(|_| Error::Disconnected)
 }
 
-/// Writes the rows of a query result as JSON, with each value other than `NULL` formatted as text.
+/// Writes the rows of a query result as JSON arrays, as the SQL server does.
 struct JsonRowWriter {
     types: Vec<Type>,
     is_continuous: bool,
@@ -158,12 +159,12 @@ impl RowSink for JsonRowWriter {
         }
         self.count += 1;
 
-        let text = |(value, data_type): (&Value, &Type)| match value {
-            Value::Null => None,
-            _ => Some(sql_planner::to_text(value, data_type)),
-        };
-        let texts: Vec<Option<String>> = row.iter().zip(&self.types).map(text).collect();
-        write_json_line(&json!({"row": texts}))
+        let cells: Vec<String> = row
+            .iter()
+            .zip(&self.types)
+            .map(|(value, data_type)| sql_planner::to_readable_json(value, data_type))
+            .collect();
+        output::print_line(format_args!("[{}]", cells.join(","))).map_err(|_| Error::Disconnected)
     }
 
     async fn flush(&mut self) -> Result<(), Error> {

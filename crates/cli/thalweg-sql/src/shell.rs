@@ -6,6 +6,7 @@ mod local;
 mod prompt;
 mod remote;
 mod rows;
+mod script;
 mod statement;
 
 use cli_common::output::{self, Failure};
@@ -16,7 +17,8 @@ use local::LocalSession;
 use prompt::{Prompt, PromptInput};
 use remote::{RemoteSession, ServerDiscovery};
 use statement::{Statement, StatementText};
-use std::io::{self, IsTerminal, Read};
+use std::fs::File;
+use std::io::{self, IsTerminal};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The session that runs statements, on a SQL server or in this process.
@@ -57,9 +59,9 @@ fn read_inputs(command: &ShellArgs) -> Result<Vec<String>, Failure> {
 
     for file in &command.file {
         let text = if file.as_os_str() == "-" {
-            read_stdin()
+            script::read(io::stdin())
         } else {
-            std::fs::read_to_string(file)
+            File::open(file).and_then(script::read)
         };
         let text =
             text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
@@ -68,16 +70,11 @@ fn read_inputs(command: &ShellArgs) -> Result<Vec<String>, Failure> {
     inputs.extend(command.execute.iter().cloned());
 
     if inputs.is_empty() && command.postgres.is_none() && !io::stdin().is_terminal() {
-        let text = read_stdin()
+        let text = script::read(io::stdin())
             .map_err(|error| Failure::msg(format!("failed to read standard input: {error}")))?;
         inputs.push(text);
     }
     Ok(inputs)
-}
-
-fn read_stdin() -> io::Result<String> {
-    let mut text = String::new();
-    io::stdin().lock().read_to_string(&mut text).map(|_| text)
 }
 
 /// Returns whether a statement in `input` changes streams, tables or queries.
@@ -176,7 +173,7 @@ impl Shell {
             };
 
             match self.run_until_interrupted(&text).await {
-                Err(Failure::Message(sentence)) => eprintln!("{sentence}"),
+                Err(Failure::Message(sentence)) => output::print_error(sentence),
                 outcome => outcome?,
             }
             // The statement may have added or removed names that the prompt completes.
@@ -191,10 +188,10 @@ impl Shell {
         match self {
             Shell::Local(session) => session.names(),
             Shell::Remote(session) => session.names().await.unwrap_or_else(|failure| {
-                eprintln!(
-                    "thalweg: cannot load the names for completion: {}",
+                output::print_notice(format_args!(
+                    "cannot load the names for completion: {}",
                     failure.into_message()
-                );
+                ));
                 Vec::new()
             }),
         }

@@ -37,8 +37,10 @@ pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 pub type ListingFuture = Pin<Box<dyn Future<Output = std::io::Result<Option<Value>>> + Send>>;
 
 /// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, which for a query also has
-/// `types` and `is_continuous`, then one `{"row": [..]}` per row, with each value as a string or null. A statement
-/// without rows returns `{"message": "..", "settings": {..}}`. Each warning follows as `{"warning": ".."}`.
+/// `types` and `is_continuous`, then one `{"row": [..], "json": ".."}` per row. `row` has each value as a string or
+/// null, and `json` is the line that `thalweg sql -o json` prints. A statement without rows returns
+/// `{"message": "..", "settings": {..}}`. Each warning follows as `{"warning": ".."}`, with `"is_incomplete": true` if
+/// rows were left out.
 pub trait SqlExecutor: Send + Sync + fmt::Debug {
     /// Starts executing a statement. Stops early if the client disconnects.
     fn execute(&self, request: SqlRequest, lines: BodySender) -> StatementFuture;

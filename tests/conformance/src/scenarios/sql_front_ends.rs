@@ -147,8 +147,8 @@ pub(super) fn return_the_same_rows(context: &ScenarioContext<'_>) -> Result<(), 
     )?;
     let rows = post_to_console(&console, SELECT_PRICES)?;
     let expected = [
-        r#"{"row":["pot","20.00"]}"#,
-        r#"{"row":["tea","2.50"]}"#,
+        r#"{"row":["pot","20.00"],"json":"{\"ITEM\":\"pot\",\"EUR\":20.00}"}"#,
+        r#"{"row":["tea","2.50"],"json":"{\"ITEM\":\"tea\",\"EUR\":2.50}"}"#,
         r#"{"end":{}}"#,
     ];
     ensure(rows.lines().skip(1).eq(expected), || {

@@ -1,5 +1,6 @@
 //! `COPY (query) TO 'file'`: the statement runs as `COPY .. TO STDOUT`, and the shell writes the file.
 
+use super::rows::write_stdout;
 use cli_common::output::{self, Failure};
 use sql_planner::{ScriptToken, ScriptTokenKind, scan_tokens};
 use std::fs::File;
@@ -114,7 +115,7 @@ impl CopyOutput {
                 .file
                 .write_all(bytes)
                 .map_err(|error| write_failure(&partial.target, &error)),
-            None => Ok(io::stdout().write_all(bytes)?),
+            None => Ok(write_stdout(bytes)?),
         }
     }
 

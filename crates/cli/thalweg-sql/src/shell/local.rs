@@ -9,10 +9,12 @@ use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
-use client::{Admin, Client};
+use client::{Admin, Client, Isolation};
 use http_server::{Listener, ListenerLimits, ListenerOptions};
 use schema_registry::{AuthConfig, ClusterConnectionConfig, LoginGate, ServicePort};
-use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome, Type, Value};
+use sql_planner::{
+    Catalog, LayoutVersion, PersistentQuery, QueryControl, StatementOutcome, Type, Value,
+};
 use sql_server::{
     BuiltInRegistry, Error, PostgresLogin, Query, QueryRunner, QueryTimeouts, RemoteRegistry,
     RowSink, Session, StatementResult,
@@ -106,7 +108,12 @@ impl LocalSession {
                 print_warnings(&copy.warnings());
                 Ok(())
             }
-            StatementResult::Local(outcome) => self.apply_atomically(outcome, catalog_before).await,
+            StatementResult::Local(outcome) => {
+                let outcome = self
+                    .with_earlier_layout(outcome, statement.text.as_str(), &catalog_before)
+                    .await?;
+                self.apply_atomically(outcome, catalog_before).await
+            }
         }
     }
 
@@ -154,6 +161,35 @@ impl LocalSession {
         self.handle_outcome(outcome).await?;
         self.session.catalog = catalog_after;
         Ok(())
+    }
+
+    /// Returns `outcome`, or the same query as Thalweg 0.1.0 has planned it if that one has run before. Nothing stores
+    /// the layout version of a query in this process, so the group with its offsets is the only record of it.
+    async fn with_earlier_layout(
+        &mut self,
+        outcome: StatementOutcome,
+        statement: &str,
+        catalog_before: &Catalog,
+    ) -> Result<StatementOutcome, Failure> {
+        let StatementOutcome::StartPersistentQuery(query) = &outcome else {
+            return Ok(outcome);
+        };
+        if query.view_dataflow().is_some() {
+            return Ok(outcome);
+        }
+
+        let mut catalog = catalog_before.clone();
+        catalog.set_layout_version(LayoutVersion::ValueSets);
+        let Ok(StatementOutcome::StartPersistentQuery(earlier)) = catalog.execute(statement) else {
+            return Ok(outcome);
+        };
+        if earlier.id == query.id || !has_offsets(&self.session.client, &earlier).await? {
+            return Ok(outcome);
+        }
+
+        catalog.set_layout_version(LayoutVersion::LATEST);
+        self.session.catalog = catalog;
+        Ok(StatementOutcome::StartPersistentQuery(earlier))
     }
 
     /// Serves Postgres clients until the process receives a shutdown signal.
@@ -291,7 +327,7 @@ impl LocalSession {
         let id_prefix = format!("{}_{}_", query.kind, query.into.name);
         self.check_replaces_no_query(&query, &id_prefix)?;
 
-        let application = format!("sql-{}", to_file_name(&query.id));
+        let application = application_prefix(&query);
         let (query, application) = self
             .session
             .prepare_standalone_query(&query, &application)
@@ -300,7 +336,7 @@ impl LocalSession {
         if self.queries.is_none() {
             let options = query_streams_options(&self.session.client, &self.cluster).await?;
             let report = |id: &str, error: &sql_server::Error| {
-                eprintln!("thalweg: query {id} has stopped: {error}")
+                output::print_notice(format_args!("query {id} has stopped: {error}"));
             };
             self.queries = Some(QueryRunner::new(&self.cluster, options, report)?);
         }
@@ -341,6 +377,30 @@ impl LocalSession {
         }
         Ok(())
     }
+}
+
+/// Returns the start of a query's application ID, which ends with its partitioning.
+fn application_prefix(query: &PersistentQuery) -> String {
+    format!("sql-{}", to_file_name(&query.id))
+}
+
+/// Returns whether an earlier process has run `query` and committed its offsets.
+async fn has_offsets(client: &Client, query: &PersistentQuery) -> Result<bool, Failure> {
+    let admin = Admin::new(client.clone());
+    let prefix = application_prefix(query);
+
+    let mut groups = admin.list_groups(&[], &[]).await?;
+    groups.retain(|group| group.id.starts_with(&prefix));
+
+    for group in groups {
+        let offsets = admin
+            .group_offsets(&group.id, Isolation::ReadCommitted)
+            .await?;
+        if !offsets.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn print_rows(query: Query, format: OutputFormat) -> Result<(), Failure> {

@@ -7,7 +7,8 @@ use auth::Credentials;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::Failure;
 use cli_common::sql_client::{
-    ResultPart, SqlServer, StatementError, StatementResponse, find_server, strings, text_cells,
+    ResultPart, SqlServer, StatementError, StatementResponse, find_server, json_cells, strings,
+    text_cells,
 };
 use client::Client;
 use serde_json::{Value as Json, json};
@@ -246,56 +247,5 @@ async fn within<T>(timeout: Option<Duration>, future: impl Future<Output = T>) -
     match timeout {
         Some(timeout) => tokio::time::timeout(timeout, future).await.ok(),
         None => Some(future.await),
-    }
-}
-
-/// Splits a JSON array into the texts of its elements, which keeps every digit of a number.
-fn json_cells(row: &str) -> Vec<&str> {
-    let mut cells = Vec::new();
-    let mut cell_start = "[".len();
-    let mut depth = 0;
-
-    for (index, byte) in bytes_outside_strings(row) {
-        match byte {
-            // At depth 1, these end an element of the row itself.
-            b',' | b']' if depth == 1 => {
-                cells.push(&row[cell_start..index]);
-                cell_start = index + 1;
-            }
-            b'[' | b'{' => depth += 1,
-            b']' | b'}' => depth -= 1,
-            _ => {}
-        }
-    }
-
-    cells
-}
-
-/// Returns the bytes of JSON text that are not part of a string or its quotes, with their indexes.
-fn bytes_outside_strings(json: &str) -> Vec<(usize, u8)> {
-    let mut outside = Vec::new();
-    let mut is_in_string = false;
-
-    let mut bytes = json.bytes().enumerate();
-    while let Some((index, byte)) = bytes.next() {
-        match byte {
-            // Skip the escaped byte, which may be a quote.
-            b'\\' => _ = bytes.next(),
-            b'"' => is_in_string = !is_in_string,
-            _ if is_in_string => {}
-            _ => outside.push((index, byte)),
-        }
-    }
-    outside
-}
-
-#[cfg(test)]
-mod tests {
-    use super::json_cells;
-
-    #[test]
-    fn json_row_is_split_without_changing_its_values() {
-        let cells = ["1.50", r#""a,\"]\\""#, r#"[1,{"b":[2,3]}]"#, "null"];
-        assert_eq!(json_cells(&format!("[{}]", cells.join(","))), cells);
     }
 }

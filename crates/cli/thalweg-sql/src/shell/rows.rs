@@ -2,8 +2,9 @@
 
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, sanitize_for_terminal};
+use cli_common::sql_client::JsonRowEncoder;
 use serde_json::json;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 /// Number of rows sampled to determine column widths.
 const WIDTH_SAMPLE_ROWS: usize = 1000;
@@ -14,6 +15,7 @@ const COLUMN_GAP: usize = 2;
 
 pub(super) struct RowPrinter {
     names: Vec<String>,
+    encoder: JsonRowEncoder,
     format: OutputFormat,
     is_continuous: bool,
     /// Rows buffered until the column widths are known.
@@ -26,6 +28,7 @@ pub(super) struct RowPrinter {
 impl RowPrinter {
     pub(super) fn new(names: Vec<String>, format: OutputFormat, is_continuous: bool) -> RowPrinter {
         RowPrinter {
+            encoder: JsonRowEncoder::new(&names),
             names,
             format,
             is_continuous,
@@ -77,13 +80,8 @@ impl RowPrinter {
     }
 
     fn push_json_object(&mut self, cells: &[impl AsRef<str>]) {
-        let fields = self
-            .names
-            .iter()
-            .zip(cells)
-            .map(|(name, cell)| format!("{}:{}", json!(name), cell.as_ref()));
-        let line = format!("{{{}}}\n", fields.collect::<Vec<_>>().join(","));
-        self.out.push_str(&line);
+        self.out.push_str(&self.encoder.encode(cells));
+        self.out.push('\n');
     }
 
     fn push_line(&mut self, cells: &[String]) {
@@ -112,10 +110,20 @@ impl RowPrinter {
             }
         }
 
-        let mut out = io::stdout().lock();
-        out.write_all(self.out.as_bytes())?;
+        write_stdout(self.out.as_bytes())?;
         self.out.clear();
-        out.flush()
+        io::stdout().flush()
+    }
+}
+
+/// Writes data to stdout: exactly to a file or a pipe, and with its control characters escaped to a terminal.
+pub(super) fn write_stdout(bytes: &[u8]) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+
+    if out.is_terminal() {
+        out.write_all(output::escape_for_terminal(bytes).as_bytes())
+    } else {
+        out.write_all(bytes)
     }
 }
 

@@ -160,5 +160,5 @@ export function table(page, { label, columns, id, sortColumn = 0, descending = f
         h("tbody", null, gap(first), state.visibleRows.map(row), gap(sorted.length - last))),
       sorted.length === 0 && (typeof empty === "function" ? empty() : h("p.empty", null, empty ?? "No data.")));
   };
-  return { view, visibleRows: () => state.visibleRows };
+  return { view, sort, visibleRows: () => state.visibleRows };
 }

@@ -7,24 +7,29 @@ import { isNumericType, withoutComments } from "./sql-language.js";
 
 /** The number of rows that are kept of a push query. The server limits the rows of other statements. */
 const LIVE_ROWS_MAX = 1000;
-/** The maximum total length of the cells that are kept. */
-const CHARACTERS_MAX = 32_000_000;
+/** The maximum total length of the rows that are kept, each of which has its values as cells and as JSON. */
+const CHARACTERS_MAX = 64_000_000;
 const COLUMN_CHARACTERS_MAX = 60;
 /** The width of a character and the padding of a cell in pixels, as in console.css. */
 const CHARACTER_WIDTH = 8;
 const CELL_PADDING = 46;
 
-const NUMBER = /^-?\d+(\.\d+)?(e[+-]?\d+)?$/i;
+const NUMBER = /^[+-]?\d+(\.\d+)?(e[+-]?\d+)?$/i;
+/** The start of text that a spreadsheet can run as a formula, unless the whole text is a number. */
+const FORMULA_START = /^(\s*[=+\-@]|[\t\r])/;
+const CSV_HINT = "Text that a spreadsheet could run as a formula gets a leading apostrophe. JSON and COPY are exact.";
 
 export class Result {
   columns = null;
-  /** The rows that are kept, each as `{number, cells, length}`. */
+  /** The rows that are kept, each as `{number, cells, json, length}`. */
   rows = [];
   rowCount = 0;
   warnings = [];
   message = null;
   errorMessage = null;
   isContinuous = false;
+  /** Whether the server has left out rows. */
+  #isIncomplete = false;
   /** "running", "done" or "stopped". */
   status = "running";
   #characters = 0;
@@ -43,10 +48,11 @@ export class Result {
   addLine(line) {
     if (line.columns?.length) this.#setColumns(line);
     if (line.warning) this.warnings.push(line.warning);
+    if (line.is_incomplete) this.#isIncomplete = true;
     if ("message" in line) this.message = line.message || "The statement has completed.";
     this.errorMessage ??= line.error_message;
     if (line.end || line.error_message) this.finish("done");
-    return !line.row || this.#addRow(line.row);
+    return !line.row || this.#addRow(line);
   }
 
   finish(status) {
@@ -73,9 +79,9 @@ export class Result {
     });
   }
 
-  #addRow(cells) {
-    const length = cells.reduce((sum, text) => sum + (text?.length ?? 0), 0);
-    this.rows.push({ number: ++this.rowCount, cells, length });
+  #addRow({ row: cells, json }) {
+    const length = cells.reduce((sum, text) => sum + (text?.length ?? 0), json.length);
+    this.rows.push({ number: ++this.rowCount, cells, json, length });
     this.#characters += length;
     this.#snapshot = null;
     this.columns.forEach((column, index) => (column.length = Math.max(column.length, cells[index]?.length ?? 4)));
@@ -97,6 +103,7 @@ export class Result {
   #badge() {
     if (this.errorMessage) return badge("Failed", "bad");
     if (this.status === "running") return badge(this.isContinuous ? "Live" : "Running", "info");
+    if (this.#isIncomplete) return badge("Incomplete", "warn");
     return this.status === "done" ? badge("Completed", "good") : badge("Stopped");
   }
 
@@ -109,8 +116,9 @@ export class Result {
   }
 
   view() {
-    const download = (label, extension, format) => button(label, {
-      icon: "Download", small: true, "aria-label": `Download ${label}`, onclick: () => save(`result.${extension}`, format(this)),
+    const download = (label, extension, format, title) => button(label, {
+      icon: "Download", small: true, title, "aria-label": `Download ${label}`,
+      onclick: () => save(`result.${extension}`, format(this.#table.sort([...this.rows]), this.columns)),
     });
     const notices = [
       this.errorMessage && callout("bad", this.errorMessage.endsWith("^") ? h("pre", { tabindex: 0 }, this.errorMessage) : this.errorMessage),
@@ -120,7 +128,7 @@ export class Result {
     const actions = [
       h("span", { role: "status" }, this.#badge()),
       h("span.muted", null, this.#summary()),
-      this.rows.length > 0 && [download("CSV", "csv", toCsv), download("JSON", "jsonl", toJsonLines)],
+      this.rows.length > 0 && [download("CSV", "csv", toCsv, CSV_HINT), download("JSON", "jsonl", toJsonLines)],
     ];
     return h("div.results", null, card({ title: "Result", actions, flush: true },
       notices.length > 0 && h("div.padded.stack", null, notices),
@@ -130,23 +138,21 @@ export class Result {
 
 const cell = (text) => (text === null ? h("em", null, "NULL") : h("span", { title: text.length > COLUMN_CHARACTERS_MAX ? text : null }, text));
 
-/** Formats a result as CSV. NULL is an empty field, and text that a spreadsheet would run as a formula gets a leading quote. */
-function toCsv({ columns, rows }) {
-  const field = (text) => {
-    if (text === null || NUMBER.test(text)) return text ?? "";
-    return `"${text.replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
+/** Formats rows as CSV for a spreadsheet. NULL is an empty field, and all text is quoted, even if it is digits. */
+function toCsv(rows, columns) {
+  const quoted = (text) => {
+    const guard = FORMULA_START.test(text) && !NUMBER.test(text) ? "'" : "";
+    return `"${guard}${text.replaceAll('"', '""')}"`;
   };
-  return [columns.map(({ name }) => name), ...rows.map(({ cells }) => cells)].map((cells) => `${cells.map(field).join(",")}\r\n`);
+  const field = (text, index) => {
+    if (text === null) return "";
+    return columns[index].kind === "number" && NUMBER.test(text) ? text : quoted(text);
+  };
+  const lines = [columns.map(({ name }) => quoted(name)), ...rows.map(({ cells }) => cells.map(field))];
+  return lines.map((fields) => `${fields.join(",")}\r\n`);
 }
 
-/** Formats a result as one JSON object per line. Numbers are copied as text, so that none is rounded. */
-function toJsonLines({ columns, rows }) {
-  const member = (text, index) => {
-    const { name, kind } = columns[index];
-    return `${JSON.stringify(name)}:${kind === "number" && NUMBER.test(text) ? text : JSON.stringify(text)}`;
-  };
-  return rows.map(({ cells }) => `{${cells.map(member).join(",")}}\n`);
-}
+const toJsonLines = (rows) => rows.map(({ json }) => `${json}\n`);
 
 function save(fileName, parts) {
   const url = URL.createObjectURL(new Blob(parts));

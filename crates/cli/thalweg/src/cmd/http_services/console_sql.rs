@@ -1,11 +1,13 @@
 //! Runs the console's SQL statements on the cluster's SQL server. If the cluster has none, each read-only statement
 //! runs in its own `thalweg-sql` process.
 
-use super::console_sql_server::{self, ROW_BYTES_MAX, SqlServerLocator, check_topics};
+use super::console_sql_server::{
+    self, ROW_BYTES_MAX, SqlServerLocator, check_topics, row_line, send_line,
+};
 use auth::Credentials;
 use cli_common::output::Failure;
 use cli_common::sql::{ConsoleCredentials, ConsoleStatement, NO_SQL_SERVER};
-use cli_common::sql_client::strings;
+use cli_common::sql_client::{JsonRowEncoder, strings};
 use config::Properties;
 use console::{ListingFuture, MaskingRules, SqlExecutor, SqlRequest, StatementFuture};
 use http_server::BodySender;
@@ -184,12 +186,19 @@ async fn forward_results(
     lines: &BodySender,
 ) -> io::Result<()> {
     let mut output = BufReader::new(output);
+    let mut encoder = JsonRowEncoder::new(&[]);
+
     while let Some(line) = read_line(&mut output).await? {
-        let control: Value = if line.starts_with(b"{\"row\"") {
-            Value::Null
-        } else {
-            serde_json::from_slice(&line)?
-        };
+        if line.starts_with(b"[") {
+            let row = str::from_utf8(&line).map_err(io::Error::other)?;
+            send_line(lines, row_line(&encoder, row)?).await?;
+            continue;
+        }
+
+        let control: Value = serde_json::from_slice(&line)?;
+        if let Some(columns) = control.get("columns") {
+            encoder = JsonRowEncoder::new(&strings(columns));
+        }
         if let Some(message) = control["error"].as_str() {
             return Err(io::Error::other(message));
         }
@@ -224,6 +233,20 @@ async fn read_line(output: &mut BufReader<ChildStdout>) -> io::Result<Option<Vec
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn row_has_texts_for_the_page_and_typed_values_for_the_download() {
+        let names = ["N", "N", "OK", "TAGS", "A", "B"].map(str::to_owned);
+        let row = r#"[9007199254740993,1.50,false,["a"],"null",null]"#;
+
+        assert_eq!(
+            row_line(&JsonRowEncoder::new(&names), row).unwrap(),
+            serde_json::json!({
+                "row": ["9007199254740993", "1.50", "false", r#"["a"]"#, "null", null],
+                "json": r#"{"N":9007199254740993,"N_2":1.50,"OK":false,"TAGS":["a"],"A":"null","B":null}"#,
+            })
+        );
+    }
 
     #[test]
     fn one_user_cannot_take_every_concurrent_statement_slot() {

@@ -2,8 +2,10 @@
 
 use auth::Secret;
 use cli_common::output::Failure;
-use cli_common::sql::{CONSOLE_ROWS_MAX, FORWARDING_SECRET_SETTING, console_row_limit_warning};
-use cli_common::sql_client::{ResultPart, SqlServer, StatementResponse, find_server, strings};
+use cli_common::sql::{CONSOLE_ROWS_MAX, FORWARDING_SECRET_SETTING, console_row_limit_line};
+use cli_common::sql_client::{
+    JsonRowEncoder, ResultPart, SqlServer, StatementResponse, find_server, json_cells, strings,
+};
 use config::Properties;
 use console::{MaskingRules, SqlRequest};
 use http_server::BodySender;
@@ -106,7 +108,6 @@ pub(super) async fn execute(
 ) -> io::Result<()> {
     let body = json!({
         "sql": request.statement,
-        "cells": "text",
         "properties": request.settings["properties"],
         "sessionVariables": request.settings["sessionVariables"],
     });
@@ -143,22 +144,23 @@ pub(super) async fn execute(
     Ok(())
 }
 
-/// Forwards the rows of a result. Returns its last line, or one with a warning if it has more than `max_rows` rows.
+/// Forwards the rows of a result. Returns its last line, or null if it has more than `max_rows` rows.
 async fn forward_rows(
     response: &mut StatementResponse,
     max_rows: Option<usize>,
     lines: &BodySender,
 ) -> io::Result<Value> {
+    let encoder = JsonRowEncoder::new(&strings(&response.header["columnNames"]));
     let mut row_count = 0;
 
     loop {
         match response.next_part().await.map_err(io::Error::other)? {
             ResultPart::Row(_) if max_rows == Some(row_count) => {
-                return Ok(json!({"warnings": [console_row_limit_warning()]}));
+                send_line(lines, console_row_limit_line()).await?;
+                return Ok(Value::Null);
             }
             ResultPart::Row(row) => {
-                let cells: Vec<Option<String>> = serde_json::from_str(&row)?;
-                send_line(lines, json!({"row": cells})).await?;
+                send_line(lines, row_line(&encoder, &row)?).await?;
                 row_count += 1;
             }
             ResultPart::Data(_) => {
@@ -171,7 +173,24 @@ async fn forward_rows(
     }
 }
 
-async fn send_line(lines: &BodySender, line: Value) -> io::Result<()> {
+/// Converts a JSON array to the browser's line, which has the text of each cell and the object for the download.
+pub(super) fn row_line(encoder: &JsonRowEncoder, row: &str) -> io::Result<Value> {
+    let cells = json_cells(row);
+
+    let mut texts: Vec<Option<String>> = Vec::new();
+    for cell in &cells {
+        let is_text_or_null = cell.starts_with('"') || *cell == "null";
+        texts.push(if is_text_or_null {
+            serde_json::from_str(cell)?
+        } else {
+            Some((*cell).to_owned())
+        });
+    }
+
+    Ok(json!({"row": texts, "json": encoder.encode(&cells)}))
+}
+
+pub(super) async fn send_line(lines: &BodySender, line: Value) -> io::Result<()> {
     lines
         .send(format!("{line}\n").into())
         .await
