@@ -49,7 +49,7 @@ impl HttpOptions {
     #[must_use]
     pub fn cluster_access(&self, bootstrap: &str, settings: &Properties) -> ClusterAccess {
         let service = KafkaEndpoint {
-            bootstrap: bootstrap.to_owned(),
+            bootstrap: plain_addresses(bootstrap),
             properties: settings
                 .iter()
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -239,17 +239,19 @@ impl ConnectionArgs {
     /// Loads the client config from `--command-config`, `--profile`, `THALWEG_COMMAND_CONFIG` or the selected profile,
     /// in that order.
     pub fn load_client_config(&self) -> Result<Properties, Failure> {
-        let file = if let Some(file) = &self.command_config {
-            file.clone()
-        } else if self.profile.is_none()
-            && let Some(file) = non_empty_env_var("THALWEG_COMMAND_CONFIG")
-        {
-            PathBuf::from(file)
-        } else {
+        let Some(file) = self.client_config_file() else {
             return self.load_profile();
         };
 
         resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
+    }
+
+    /// Returns the client config file that takes the place of a profile's settings, if there is one.
+    fn client_config_file(&self) -> Option<PathBuf> {
+        if self.command_config.is_some() || self.profile.is_some() {
+            return self.command_config.clone();
+        }
+        non_empty_env_var("THALWEG_COMMAND_CONFIG").map(PathBuf::from)
     }
 
     /// Loads the client config for the schema registry at `url`. As with bootstrap addresses, only `--profile` applies
@@ -310,13 +312,17 @@ impl ConnectionArgs {
 
     /// Returns the bootstrap addresses that the user selected, or else those of a local node.
     pub fn bootstrap_servers(&self) -> Result<String, Failure> {
-        Ok(self
-            .selected_bootstrap_servers()?
-            .unwrap_or_else(|| DEFAULT_BOOTSTRAP.to_owned()))
+        let selected = self.selected_bootstrap_servers()?;
+        Ok(plain_addresses(
+            selected.as_deref().unwrap_or(DEFAULT_BOOTSTRAP),
+        ))
     }
 
     /// Returns the bootstrap addresses from `--bootstrap`, `--profile`, `--command-config`, `THALWEG_BOOTSTRAP`,
     /// `THALWEG_COMMAND_CONFIG` or the selected profile, in that order.
+    ///
+    /// A client config file is combined with a profile's addresses only if `--profile` asks for it. Otherwise a file
+    /// that was meant for one cluster would send its credentials, and the command, to another.
     pub fn selected_bootstrap_servers(&self) -> Result<Option<String>, Failure> {
         if self.bootstrap.is_some() {
             return Ok(self.bootstrap.clone());
@@ -333,6 +339,16 @@ impl ConnectionArgs {
             };
             if addresses.is_some() {
                 return Ok(addresses);
+            }
+
+            if let Some(file) = self.client_config_file()
+                && let Some(name) = self.profile_name()?
+            {
+                return Err(Failure::msg(format!(
+                    "{} has no bootstrap.servers; add it, use -b, or use the address of profile {name} with \
+                     --profile {name}",
+                    file.display()
+                )));
             }
         }
 
@@ -379,6 +395,13 @@ Failure::msg(format!("{error}. {hint}"))
 _ => error.into(),
 })
     }
+}
+
+/// Returns bootstrap addresses without spaces and listener names, for code that connects to each of them.
+fn plain_addresses(bootstrap: &str) -> String {
+    client::bootstrap_addresses(bootstrap)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 fn configured_bootstrap(settings: &Properties) -> Option<String> {

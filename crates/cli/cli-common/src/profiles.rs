@@ -140,7 +140,8 @@ impl Profiles {
             return Ok(None);
         }
 
-        let text = unless_missing(fs::read_to_string(&path)).map_err(file_error("read", &path))?;
+        let text = unless_missing(fs::File::open(&path).and_then(text_file::read_to_string))
+            .map_err(file_error("read", &path))?;
         Ok(text
             .map(|text| text.trim().to_owned())
             .filter(|name| !name.is_empty()))

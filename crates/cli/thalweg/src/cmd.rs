@@ -23,6 +23,7 @@ pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod quota;
+pub(crate) mod read_file;
 pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod server;
@@ -92,6 +93,7 @@ pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
         Command::KafkaTool(command) => {
             client_command(command.connection.verbose, kafka_tool::run(command))
         }
+        Command::ReadFile(command) => read_file::run(&command),
         Command::Kubernetes(command) => kubernetes::run(&command),
         Command::Storage(command) => storage::run(command),
         Command::Completion(command) => completion_and_man::print_completion_script(&command),

@@ -4,7 +4,6 @@ use crate::position::{POSITION_FORMATS, PositionError};
 use cli_common::units::{SettingError, UnitError};
 use record_filter::filter::SyntaxError;
 use schema_formats::registry::RegistryError;
-use types::ConfigError;
 
 /// A value that an argument does not accept.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,10 +91,6 @@ pub(crate) enum InvalidValue {
     #[error("{}", .0.message)]
     SchemaVersion(RegistryError),
 
-    #[error(transparent)]
-    MaskRule(ConfigError),
-    #[error("a --console-hide value cannot contain a comma; repeat the option instead")]
-    CommaInMaskRule,
     #[error(
         "a cluster's name has letters, digits, `.`, `_` and `-`, and starts with a letter or digit"
     )]

@@ -9,7 +9,7 @@ mod position;
 mod redaction;
 
 use crate::cmd::args;
-use clap::{CommandFactory, Parser};
+use clap::CommandFactory;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
 fn parse_command_line(words: &mut Vec<OsString>) -> Result<args::Args, UsageHint> {
     let root = args::Args::command();
     *words = arg_compat::normalize_args(&root, std::mem::take(words));
-    args::Args::try_parse_from(words.iter()).map_err(|error| {
+    args::Args::parse_words(words).map_err(|error| {
         match arg_compat::usage_hint(&root, words, &error) {
             Some(hint) => UsageHint(hint),
             None => error.exit(),

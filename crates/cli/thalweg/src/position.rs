@@ -1,16 +1,16 @@
 //! User-supplied positions in a partition: where to start consuming, how far to delete, or what to look up.
 
 use cli_common::output::Failure;
-use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
+use cli_common::time::now_ms;
 use client::{Client, Isolation, Start};
+use user_input::time::{TimeError, parse_time};
+use user_input::units::{UnitError, parse_duration};
 
 /// The accepted formats, for help and error messages.
 pub(crate) const POSITION_FORMATS: &str = "earliest, latest, an offset, -N for the last N of each partition, a \
     duration ago such as 1h, or a time such as 2026-11-24T10:00Z or \
     @1795514400000";
 
-/// The number of digits of a current Unix time in seconds.
-const SECONDS_TIMESTAMP_DIGITS: usize = 10;
 /// The offset that ListOffsets returns if no record matches the timestamp.
 const UNKNOWN_OFFSET: i64 = -1;
 
@@ -29,8 +29,10 @@ pub(crate) enum OffsetPosition {
 pub(crate) enum PositionError {
     #[error("a position cannot start with `+`; expected one of: {POSITION_FORMATS}")]
     RelativeToStart,
-    #[error("a time after `@` is in milliseconds; if this one is in seconds, write {text}000")]
-    TimeInSeconds { text: String },
+    #[error(transparent)]
+    Time(TimeError),
+    #[error(transparent)]
+    Duration(UnitError),
     #[error("expected one of: {POSITION_FORMATS}")]
     UnknownFormat,
 }
@@ -38,7 +40,8 @@ pub(crate) enum PositionError {
 /// Parses a position in one of the [`POSITION_FORMATS`]. Also accepts the equivalent syntax of other Kafka tools, such
 /// as kcat and rpk.
 pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, PositionError> {
-    match text {
+    let text = text.trim();
+    match text.to_ascii_lowercase().as_str() {
         "earliest" | "beginning" | "start" | "oldest" => {
             return Ok(OffsetPosition::At(Start::Earliest));
         }
@@ -46,36 +49,30 @@ pub(crate) fn parse_position(text: &str) -> Result<OffsetPosition, PositionError
         _ => {}
     }
 
-    // In rpk, these forms mean an offset relative to the start, and a time in seconds.
+    // In rpk, this form means an offset relative to the start.
     if text.starts_with('+') {
         return Err(PositionError::RelativeToStart);
-    }
-    if let Some(time) = text.strip_prefix('@')
-        && time.len() == SECONDS_TIMESTAMP_DIGITS
-        && time.parse::<u64>().is_ok()
-    {
-        return Err(PositionError::TimeInSeconds {
-            text: text.to_owned(),
-        });
     }
 
     match text.parse::<i64>() {
         Ok(offset @ 0..) => Ok(OffsetPosition::At(Start::Offset(offset))),
         Ok(negative) => Ok(OffsetPosition::BeforeEnd(negative.saturating_neg())),
-        Err(_) => parse_time_position(text).ok_or(PositionError::UnknownFormat),
+        Err(_) => parse_time_position(text),
     }
 }
 
 /// Parses a position that is a point in time, or a duration before now.
-fn parse_time_position(text: &str) -> Option<OffsetPosition> {
+fn parse_time_position(text: &str) -> Result<OffsetPosition, PositionError> {
     // kcat writes a timestamp as `s@<millis>`.
     let timestamp_ms = match text.strip_prefix("s@") {
-        Some(millis) => parse_millis(&format!("@{millis}")),
-        None => parse_millis(text),
+        Some(millis) => parse_time(&format!("@{millis}")),
+        None => parse_time(text),
     };
-    if let Some(millis) = timestamp_ms {
+    match timestamp_ms {
         // Brokers give negative timestamps special meanings.
-        return Some(OffsetPosition::At(Start::Timestamp(millis.max(0))));
+        Ok(millis) => return Ok(OffsetPosition::At(Start::Timestamp(millis.max(0)))),
+        Err(TimeError::Invalid) => {}
+        Err(error) => return Err(PositionError::Time(error)),
     }
 
     // rpk writes a duration with a leading minus sign.
@@ -83,7 +80,11 @@ fn parse_time_position(text: &str) -> Option<OffsetPosition> {
         .strip_prefix("@-")
         .or_else(|| text.strip_prefix('-'))
         .unwrap_or(text);
-    parse_duration_millis(duration).map(OffsetPosition::MillisAgo)
+    match parse_duration(duration) {
+        Ok(millis) => Ok(OffsetPosition::MillisAgo(millis)),
+        Err(UnitError::InvalidDuration) => Err(PositionError::UnknownFormat),
+        Err(error) => Err(PositionError::Duration(error)),
+    }
 }
 
 /// Returns a start position for the time `millis` milliseconds ago. The timestamp is clamped to 0, because brokers give
@@ -205,6 +206,35 @@ mod tests {
                 .iter()
                 .all(|text| parse_position(text).is_err())
         );
+    }
+
+    /// Regression test: `topic trim --before 02:00:00` deleted everything up to two hours ago.
+    #[test]
+    fn text_with_two_meanings_is_rejected_with_the_reason() {
+        for (text, reason) in [
+            ("02:00:00", "time of day"),
+            ("-02:00:00", "time of day"),
+            ("1,000s", "comma"),
+            ("s@1795514400", "@1795514400000"),
+            ("@1795514400000000", "milliseconds"),
+        ] {
+            let error = parse_position(text).unwrap_err();
+            assert!(error.to_string().contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn case_and_a_space_before_the_offset_do_not_matter() {
+        for (text, usual) in [
+            ("EARLIEST", "earliest"),
+            ("7D", "7d"),
+            ("2026-11-24 11:00:00 +0100", "2026-11-24T10:00Z"),
+        ] {
+            assert_eq!(
+                parse_position(text).unwrap(),
+                parse_position(usual).unwrap()
+            );
+        }
     }
 
     #[test]

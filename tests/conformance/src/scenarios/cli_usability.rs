@@ -181,6 +181,7 @@ pub(super) fn terminal_profiles_and_bundle(context: &ScenarioContext<'_>) -> Res
     ))?;
     check_tables_and_colors(&shell).context("tables")?;
     check_confirmations(&shell).context("confirmations")?;
+    check_rules_that_cannot_match(&shell).context("rules that cannot match")?;
     check_consumed_share_group(&shell).context("share group")?;
     check_profiles(&shell).context("profiles")?;
     check_bundle(&shell).context("debug bundle")?;
@@ -233,6 +234,58 @@ pub(super) fn describe_with_few_permissions(
     let others =
         "thalweg topic list; thalweg group list; thalweg cluster describe; thalweg version";
     ensure_contains(&shell.stdout(others)?, &["rides"])
+}
+
+/// A client file selects the cluster that it names, however it was saved, and never that of the current profile.
+fn check_client_file_beside_a_profile(shell: &Shell<'_>) -> Result<(), TestError> {
+    let list = "unset THALWEG_BOOTSTRAP; thalweg topic list --names --command-config";
+    shell.stdout(
+        r"printf '\357\273\277bootstrap.servers=PLAINTEXT://%s \r\n# f\374r\r\n' $THALWEG_BOOTSTRAP > windows.properties
+          echo client.id=billing > no-address.properties",
+    )?;
+
+    ensure_contains(
+        &shell.stdout(&format!("{list} windows.properties"))?,
+        &["rides"],
+    )?;
+    shell.expect_error(
+        &format!("{list} no-address.properties"),
+        "has no bootstrap.servers",
+    )?;
+    Ok(())
+}
+
+/// Kafka's API and tools store a rule that cannot match. The CLI refuses to, but reports and removes one.
+fn check_rules_that_cannot_match(shell: &Shell<'_>) -> Result<(), TestError> {
+    shell.expect_error(
+        "thalweg acl deny user:eve read --topic pay",
+        "write `User:eve`",
+    )?;
+    shell.expect_error(
+        "thalweg acl deny svc:etl read --topic pay",
+        "write `User:svc:etl`",
+    )?;
+    shell.expect_error(
+        "thalweg quota set --user '*' request_percentage=5",
+        "not a wildcard",
+    )?;
+
+    shell.stdout(
+        "thalweg kafka-tool acls --add --deny-principal user:eve --operation Read --topic pay
+         thalweg kafka-tool configs --alter --entity-type users --entity-name '*' --add-config request_percentage=5",
+    )?;
+    for subject in [
+        "ACL DENY user:eve from *: READ on TOPIC:LITERAL:pay",
+        "quota for user *",
+    ] {
+        let finding = serde_json::json!({ "subject": subject });
+        shell.await_json("thalweg doctor -o json || true", &finding)?;
+    }
+
+    let removed = shell.stdout(
+        "thalweg acl remove user:eve --topic pay; thalweg quota set --user '*' --unset request_percentage",
+    )?;
+    ensure_contains(&removed, &["removed: DENY user:eve", "changed 1 quotas"])
 }
 
 fn check_tables_and_colors(shell: &Shell<'_>) -> Result<(), TestError> {
@@ -359,6 +412,7 @@ fn check_profiles(shell: &Shell<'_>) -> Result<(), TestError> {
             &["rides"],
         )?;
     }
+    check_client_file_beside_a_profile(shell)?;
     let failed = shell.expect_error(
         "thalweg version --profile bad --timeout 1s -o json",
         "127.0.0.1:1",

@@ -283,13 +283,6 @@ pub(super) fn invalid_service_configs(context: &ScenarioContext<'_>) -> Result<(
             "without authentication",
         ),
         (
-            &[
-                "thalweg.console.listen=127.0.0.1:0",
-                "thalweg.console.hide=rides",
-            ],
-            "thalweg.console.hide",
-        ),
-        (
             &["thalweg.sql.postgres.listen=127.0.0.1:0"],
             "needs thalweg.sql.listen",
         ),
@@ -309,7 +302,37 @@ pub(super) fn invalid_service_configs(context: &ScenarioContext<'_>) -> Result<(
             || format!("{configs:?}: {failure:?}"),
         )?;
     }
-    Ok(())
+    invalid_masking_rule_stops_only_the_console(context)
+}
+
+fn invalid_masking_rule_stops_only_the_console(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let console = reserve_address(context)?;
+    let registry = reserve_address(context)?;
+    let configs = [
+        &format!("thalweg.console.listen={console}"),
+        &format!("thalweg.schema.registry.listen={registry}"),
+        "thalweg.console.hide=rides:value.a;rides:value.b",
+    ];
+    let (node, _) = ChildProcess::start_until_ready(
+        &mut server_command(context, &configs)?,
+        &context.path("node.log"),
+    )?;
+
+    let reason = "the console is not started: thalweg.console.hide";
+    poll_until(
+        CLIENT_DEADLINE,
+        || format!("the log does not name the rule: {}", node.output_text()),
+        || Ok(node.output_text().contains(reason).then_some(())),
+    )?;
+    let (status, _) = http_get(&registry, "/subjects")?;
+    ensure(status.contains(" 200 "), || {
+        format!("the registry responds with {status}")
+    })?;
+    ensure(TcpStream::connect(&console).is_err(), || {
+        "the console accepts connections".to_owned()
+    })
 }
 
 /// Starts a Postgres session. Returns `None` if the server has too many.

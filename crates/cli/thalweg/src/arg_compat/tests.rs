@@ -335,7 +335,7 @@ fn every_command_has_valid_examples() {
 #[test]
 fn every_command_has_json_output() {
     const KAFKA_FORMAT: &str = "prints what Kafka's tool prints";
-    const EXEMPT: [(&str, &str); 13] = [
+    const EXEMPT: [(&str, &str); 14] = [
         (
             "thalweg server",
             "runs until it is stopped, and has --log-format json",
@@ -358,6 +358,7 @@ fn every_command_has_json_output() {
         ("thalweg kafka-tool consumer-groups", KAFKA_FORMAT),
         ("thalweg kafka-tool get-offsets", KAFKA_FORMAT),
         ("thalweg kafka-tool describe-topics", KAFKA_FORMAT),
+        ("thalweg read-file", "prints for the image's scripts"),
         ("thalweg demo", "is a narrated tour"),
         ("thalweg completion", "prints a shell script"),
         ("thalweg man", "prints man pages"),

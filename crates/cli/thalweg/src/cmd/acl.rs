@@ -10,12 +10,14 @@ use cli_common::confirm::ConfirmArgs;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
-use client::Admin;
+use client::{Admin, ConfigResource};
 pub(crate) use resources::ResourceArgs;
-use resources::{AclResourcePattern, require_resources};
+use resources::{AclResourcePattern, format_resource, require_resources};
 use roles::PermissionArg;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use user_input::principal::{PrincipalTypes, to_principal};
+use user_input::rules::{acl_warning, check_acl};
 
 #[derive(Subcommand)]
 pub(crate) enum AclCommand {
@@ -159,13 +161,36 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), Failure> {
     }
 }
 
-/// Expands a bare user name to a principal: `alice` becomes `User:alice`.
-pub(super) fn to_principal(user: &str) -> String {
-    if user.contains(':') {
-        user.to_owned()
-    } else {
-        format!("User:{user}")
+/// Fails if one of `acls` could never match. Warns about names that look like lists or patterns.
+pub(super) async fn check_new_acls(admin: &Admin, acls: &[Acl]) -> Result<(), Failure> {
+    let types = principal_types_for(admin, acls).await;
+    for acl in acls {
+        check_acl(acl, types)
+            .map_err(|error| Failure::msg(format!("the ACL would never match: {error}")))?;
     }
+
+    let warnings: BTreeSet<String> = acls.iter().filter_map(acl_warning).collect();
+    warnings.into_iter().for_each(output::print_warning);
+    Ok(())
+}
+
+/// Returns the cluster's types of principal. Sends a request only if the answer matters for one of `acls`.
+pub(super) async fn principal_types_for(admin: &Admin, acls: &[Acl]) -> PrincipalTypes {
+    if acls.iter().all(|acl| acl.principal.starts_with("User:")) {
+        return PrincipalTypes::OnlyUser;
+    }
+
+    let broker = admin.client().metadata().brokers.keys().next().copied();
+    // Without the permission to describe configs, no type can be ruled out.
+    let configs = admin
+        .describe_configs(&ConfigResource::Broker(broker))
+        .await
+        .unwrap_or_default();
+    PrincipalTypes::of_broker(
+        configs
+            .iter()
+            .filter_map(|entry| Some((entry.name.as_str(), entry.value.as_deref()?))),
+    )
 }
 
 /// Creates one ACL for each resource and each of the given operations that applies to it.
@@ -178,8 +203,18 @@ async fn add_acls(
     let host = change.host.as_str();
 
     let mut acls = BTreeSet::new();
+    let mut skipped = Vec::new();
     for resource in require_resources(change.resources.resources())? {
-        for operation in expand_operations(&change.operations, resource.resource_type) {
+        let operations = expand_operations(&change.operations, resource.resource_type);
+        if operations.is_empty() {
+            skipped.push(format_resource(
+                resource.resource_type,
+                resource.pattern,
+                &resource.name,
+            ));
+        }
+
+        for operation in operations {
             acls.insert(Acl {
                 resource_type: resource.resource_type,
                 name: resource.name.clone(),
@@ -198,11 +233,12 @@ async fn add_acls(
     }
 
     let acls: Vec<Acl> = acls.into_iter().collect();
+    check_new_acls(admin, &acls).await?;
     admin.create_acls(&acls).await?;
-    if acls.iter().any(Acl::has_unmatchable_host) {
-        eprintln!(
-            "thalweg: {host} is not an IP address: brokers do not resolve host names, so this ACL matches no client"
-        );
+    for resource in skipped {
+        output::print_warning(format!(
+            "{resource} got no ACL, because none of these operations apply to it"
+        ));
     }
 
     match change.connection.output {
@@ -267,7 +303,10 @@ fn removal_filters(
     }
 
     let mut filters = Vec::new();
-    for resource in resources {
+    for resource in resources
+        .iter()
+        .flat_map(AclResourcePattern::with_lookalike)
+    {
         let filter = AclFilter {
             resource_type: Some(resource.resource_type),
             name: Some(resource.name.clone()),
@@ -396,7 +435,7 @@ fn print_acls(
     print_acl_rows(merged, format)
 }
 
-/// Prints a JSON line or a table row for each entry of `merged`. A prefixed resource ends in `*`.
+/// Prints a JSON line or a table row for each entry of `merged`.
 fn print_acl_rows(
     merged: BTreeMap<AclRowKey, BTreeSet<Operation>>,
     format: OutputFormat,
@@ -404,12 +443,7 @@ fn print_acl_rows(
     let mut rows = Vec::new();
     for (key, operations) in merged {
         let operations = roles::format_operations(key.resource_type, &operations);
-        let suffix = if key.pattern == PatternType::Prefixed {
-            "*"
-        } else {
-            ""
-        };
-        let resource = format!("{}:{}{suffix}", key.resource_type, key.name);
+        let resource = format_resource(key.resource_type, key.pattern, &key.name);
 
         match format {
             OutputFormat::Json => output::print_json_line(&json!({

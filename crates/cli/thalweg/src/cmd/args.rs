@@ -2,7 +2,7 @@
 
 use crate::cmd::dev::DevArgs;
 use crate::cmd::server::ServerArgs;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use cli_common::examples;
 use std::ffi::OsString;
 
@@ -21,6 +21,13 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Parses any command line. A value from a fixed list, such as `read_committed`, can be in any case.
+    pub(crate) fn parse_words(words: &[OsString]) -> Result<Args, clap::Error> {
+        let mut command = ignoring_case(Args::command());
+        let matches = command.try_get_matches_from_mut(words)?;
+        Args::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    }
+
     /// Parses a `thalweg server` or `thalweg dev` command line without building clap's definitions of the other
     /// subcommands, because building them would take a sixth of the node's startup time. Returns `None` for any other
     /// command, a help request or invalid arguments.
@@ -39,6 +46,13 @@ impl Args {
         };
         Some(Args { command })
     }
+}
+
+fn ignoring_case(command: clap::Command) -> clap::Command {
+    command.mut_subcommands(ignoring_case).mut_args(|arg| {
+        let has_choices = arg.get_action().takes_values() && !arg.get_possible_values().is_empty();
+        arg.ignore_case(has_choices)
+    })
 }
 
 #[derive(Subcommand)]
@@ -114,6 +128,9 @@ pub(crate) enum Command {
     /// Run an admin script of the image that replaces apache/kafka
     #[command(hide = true)]
     KafkaTool(crate::cmd::kafka_tool::KafkaToolArgs),
+    /// Parse a file for the scripts of the image that replaces apache/kafka
+    #[command(hide = true)]
+    ReadFile(crate::cmd::read_file::ReadFileArgs),
     /// Measure a cluster's throughput and latency
     #[command(subcommand, alias = "perf")]
     Bench(crate::cmd::bench::BenchCommand),
@@ -134,4 +151,26 @@ pub(crate) enum Command {
     Completion(crate::cmd::completion_and_man::CompletionArgs),
     /// Print or write man pages
     Man(crate::cmd::completion_and_man::ManArgs),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Args, OsString};
+
+    #[test]
+    fn choices_can_be_in_upper_case() {
+        for line in [
+            "thalweg produce t --compression GZIP --acks ALL",
+            "thalweg consume t --from EARLIEST --isolation READ_COMMITTED",
+            "thalweg topic list -o JSON",
+        ] {
+            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            assert_eq!(
+                Args::parse_words(&words)
+                    .err()
+                    .map(|error| error.to_string()),
+                None
+            );
+        }
+    }
 }

@@ -7,6 +7,7 @@ mod ineffective_settings;
 mod machine;
 mod object_store;
 mod reachability;
+mod rules;
 
 use admin_tools::HealthFinding;
 use clap::Args;
@@ -113,6 +114,7 @@ async fn check_cluster(
         findings.extend(check_disks(&admin).await?);
         findings.extend(durability::check_log_dirs(&admin, config).await?);
         findings.extend(object_store::check_brokers(client).await?);
+        findings.extend(rules::check(&admin).await?);
     }
 
     findings.extend(durability::check_replication(&admin).await?);

@@ -13,7 +13,7 @@ use cli_common::output::Failure;
 use cli_common::runtime::{announce_ready, serve_supervised, serve_until_shutdown};
 use config::Properties;
 use console_clusters::{ClusterOption, console_cluster, standalone_settings};
-pub(crate) use console_settings::{ConsoleOptions, read_console_settings};
+pub(crate) use console_settings::{ConsoleOptions, parse_masking_rules, read_console_settings};
 pub(crate) use console_sql_server::SQL_SERVER_SETTING;
 use http_server::{ListenError, Listener, RunningService};
 use schema_registry::AuthConfig;

@@ -9,10 +9,13 @@ use cli_common::units::{annotate_config_value, parse_config};
 use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
+use user_input::rules::check_quota_entity;
 
 /// The name that selects the default quota entity. A default quota applies to every client that has no quota of its
 /// own.
 const DEFAULT_ENTITY_NAME: &str = "default";
+/// The way to write the user or client ID whose name is `default`.
+const QUOTED_DEFAULT: &str = "\"default\"";
 
 #[derive(Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -69,6 +72,9 @@ pub(super) fn quota_entity(
     for (kind, name) in [("user", user), ("client-id", client_id), ("ip", ip)] {
         match name {
             Some(name) if name == DEFAULT_ENTITY_NAME => entity.push((kind.to_owned(), None)),
+            Some(name) if name == QUOTED_DEFAULT => {
+                entity.push((kind.to_owned(), Some(DEFAULT_ENTITY_NAME.to_owned())))
+            }
             Some(name) => entity.push((kind.to_owned(), Some(name))),
             None => {}
         }
@@ -120,21 +126,61 @@ async fn set_quotas(
         ));
     }
 
-    admin.alter_quotas(entity, changes).await?;
+    // A stored quota that cannot match must remain removable.
+    if changes.values().any(Option::is_some) {
+        check_quota_entity(entity)
+            .map_err(|error| Failure::msg(format!("the quota would never apply: {error}")))?;
+    }
 
+    let absent = absent_removals(admin, entity, changes).await;
+    admin.alter_quotas(entity, changes).await?;
+    for name in &absent {
+        output::print_warning(format!("{name} was not set for {}", format_entity(entity)));
+    }
+
+    let changed = changes.len() - absent.len();
     match format {
-        OutputFormat::Json => output::print_json_line(&json!({ "changed": changes.len() })),
+        OutputFormat::Json => output::print_json_line(&json!({ "changed": changed })),
         OutputFormat::Text => output::print_line(format_args!(
-            "changed {} quotas for {}",
-            changes.len(),
+            "changed {changed} quotas for {}",
             format_entity(entity)
         )),
     }
 }
 
+/// Returns the names of the quotas that `changes` removes although `entity` does not have them.
+async fn absent_removals<'c>(
+    admin: &Admin,
+    entity: &QuotaEntity,
+    changes: &'c BTreeMap<String, Option<f64>>,
+) -> Vec<&'c String> {
+    if changes.values().all(Option::is_some) {
+        return Vec::new();
+    }
+    // A user may have the permission to alter quotas without that to describe them.
+    let Ok(quotas) = admin.quotas().await else {
+        return Vec::new();
+    };
+
+    let is_set = |name: &String| {
+        quotas.iter().any(|(other, values)| {
+            let is_same =
+                other.len() == entity.len() && other.iter().all(|part| entity.contains(part));
+            is_same && values.contains_key(name)
+        })
+    };
+    changes
+        .iter()
+        .filter(|(name, value)| value.is_none() && !is_set(name))
+        .map(|(name, _)| name)
+        .collect()
+}
+
 pub(super) fn format_entity(entity: &QuotaEntity) -> String {
-    let part = |(kind, name): &(String, Option<String>)| {
-        format!("{kind} {}", name.as_deref().unwrap_or(DEFAULT_ENTITY_NAME))
+    let part = |(kind, name): &(String, Option<String>)| match name.as_deref() {
+        None => format!("{kind} {DEFAULT_ENTITY_NAME}"),
+        Some(DEFAULT_ENTITY_NAME) => format!("{kind} {QUOTED_DEFAULT}"),
+        Some(name) => format!("{kind} {name}"),
     };
     entity.iter().map(part).collect::<Vec<_>>().join(", ")
 }
@@ -166,4 +212,19 @@ async fn list_quotas(admin: &Admin, format: OutputFormat) -> Result<(), Failure>
         }
     }
     output::print_table(&["ENTITY", "QUOTA", "PER SECOND"], &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{format_entity, quota_entity};
+
+    #[test]
+    fn user_named_default_differs_from_the_default() {
+        for (written, name) in [("default", None), ("\"default\"", Some("default"))] {
+            let entity = quota_entity(Some(written.to_owned()), None, None);
+
+            assert_eq!(entity[0].1.as_deref(), name);
+            assert_eq!(format_entity(&entity), format!("user {written}"));
+        }
+    }
 }

@@ -43,6 +43,20 @@ impl AclResourcePattern {
         }
     }
 
+    /// Returns this pattern, and for a topic prefix also the exact name that is written in the same way. Other tools
+    /// can store such a name, which matches no topic, and this is the only way to select it for removal.
+    pub(super) fn with_lookalike(&self) -> Vec<AclResourcePattern> {
+        let mut patterns = vec![self.clone()];
+        if self.resource_type == ResourceType::Topic && self.pattern == PatternType::Prefixed {
+            patterns.push(AclResourcePattern {
+                resource_type: self.resource_type,
+                name: format!("{}*", self.name).into(),
+                pattern: PatternType::Literal,
+            });
+        }
+        patterns
+    }
+
     /// Returns whether `acl list` shows `acl` for this resource.
     pub(super) fn selects(&self, acl: &Acl) -> bool {
         // Include every ACL that applies to this name, including matching prefix and wildcard patterns.
@@ -85,6 +99,22 @@ impl ResourceArgs {
     }
 }
 
+/// Formats a resource as `TOPIC:orders`, or `TOPIC:orders-*` for a prefix. An exact name that would look like a prefix
+/// is quoted.
+pub(super) fn format_resource(
+    resource_type: ResourceType,
+    pattern: PatternType,
+    name: &str,
+) -> String {
+    match pattern {
+        PatternType::Prefixed => format!("{resource_type}:{name}*"),
+        PatternType::Literal if name != "*" && name.ends_with('*') => {
+            format!("{resource_type}:\"{name}\"")
+        }
+        PatternType::Literal => format!("{resource_type}:{name}"),
+    }
+}
+
 pub(super) fn require_resources(
     resources: Vec<AclResourcePattern>,
 ) -> Result<Vec<AclResourcePattern>, Failure> {
@@ -94,4 +124,22 @@ pub(super) fn require_resources(
         ));
     }
     Ok(resources)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exact_name_with_a_star_can_be_told_from_a_prefix_and_removed() {
+        let patterns = AclResourcePattern::parse(ResourceType::Topic, "hr-*").with_lookalike();
+
+        let shown: Vec<String> = patterns
+            .iter()
+            .map(|resource| {
+                format_resource(resource.resource_type, resource.pattern, &resource.name)
+            })
+            .collect();
+        assert_eq!(shown, ["TOPIC:hr-*", "TOPIC:\"hr-*\""]);
+    }
 }

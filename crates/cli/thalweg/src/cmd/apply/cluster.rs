@@ -2,6 +2,7 @@
 
 use super::declaration::{Declaration, User};
 use super::plan::{Change, ClusterState, ConfigChange, PasswordCheck, TopicState, UserState};
+use crate::cmd::acl::check_new_acls;
 use crate::cmd::unimplemented_configs::warn_if_unimplemented;
 use crate::cmd::user::{ALL_HASHES, mechanism_name};
 use auth::{Credentials, Mechanism, ScramHash};
@@ -185,7 +186,10 @@ pub(super) async fn validate(admin: &Admin, change: &Change) -> Result<(), Failu
             Ok(admin.validate_quotas(entity, &new_limits(limits)).await?)
         }
         // The requests for ACLs and credentials have no option to only validate.
-        Change::CreateAcl(_) => require_alter_cluster(admin).await,
+        Change::CreateAcl(acl) => {
+            check_new_acls(admin, std::slice::from_ref(acl)).await?;
+            require_alter_cluster(admin).await
+        }
         Change::CreateUser(user) | Change::SetPassword(user) => {
             require_alter_cluster(admin).await?;
             require_password_allowed(admin, &user.name).await

@@ -4,7 +4,6 @@
 
 use crate::cmd::acl::resources::AclResourcePattern;
 use crate::cmd::acl::roles::PermissionArg;
-use crate::cmd::acl::to_principal;
 use crate::cmd::quota::{format_entity, quota_entity};
 use crate::cmd::user::{ALL_HASHES, parse_mechanism, parse_name, password};
 use auth::{ScramHash, Secret};
@@ -19,6 +18,8 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use user_input::principal::{PrincipalTypes, to_principal};
+use user_input::rules::{check_acl, check_quota_entity};
 
 const FORMAT_VERSION: u64 = 1;
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -238,10 +239,8 @@ impl Declaration {
     fn add_acl(&mut self, entry: &str, acl: Acl) -> Result<(), InvalidFile> {
         acl.validate()
             .map_err(|error| invalid(entry, error.message))?;
-        if acl.has_unmatchable_host() {
-            let reason = "host must be an IP address, a CIDR range or `*`";
-            return Err(invalid(entry, reason));
-        }
+        // The cluster decides about other types of principal, when the plan is validated.
+        check_acl(&acl, PrincipalTypes::Any).map_err(|error| invalid(entry, error))?;
         if self.acls.len() >= ACLS_MAX {
             let reason = format!("a file can declare at most {ACLS_MAX} ACLs");
             return Err(invalid(entry, reason));
@@ -257,6 +256,7 @@ impl Declaration {
         if entity.is_empty() {
             return Err(invalid(entry, "set user, clientId or ip"));
         }
+        check_quota_entity(&entity).map_err(|error| invalid(entry, error))?;
         if self.quotas.contains_key(&entity) {
             let reason = format!("the file already has quotas for {}", format_entity(&entity));
             return Err(invalid(entry, reason));
@@ -309,13 +309,21 @@ fn names_collide(first: &str, second: &str) -> bool {
     first.bytes().map(unify).eq(second.bytes().map(unify))
 }
 
-fn read_limited(source: impl Read) -> io::Result<String> {
-    let text = io::read_to_string(source.take(FILE_BYTES_MAX + 1))?;
-    if text.len() as u64 > FILE_BYTES_MAX {
+pub(super) fn read_limited(source: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
         let reason = format!("it is larger than {FILE_BYTES_MAX} bytes");
         return Err(io::Error::other(reason));
     }
-    Ok(text)
+    Ok(text_file::decode_commented(&bytes, without_comments)?)
+}
+
+/// Returns the YAML document in `text` without its comments, or all of `text` if it is not valid YAML.
+fn without_comments(text: &str) -> String {
+    serde_norway::from_str::<serde_norway::Value>(text)
+        .and_then(|document| serde_norway::to_string(&document))
+        .unwrap_or_else(|_| text.to_owned())
 }
 
 /// Reads a password. A relative path starts at `dir`.

@@ -1,4 +1,4 @@
-use super::declaration::{Declaration, InvalidFile};
+use super::declaration::{Declaration, InvalidFile, read_limited};
 use super::plan::{
     Change, ClusterState, Conflict, PasswordCheck, Plan, TopicState, UnverifiedPasswords,
     UserState, plan,
@@ -240,5 +240,45 @@ fn invalid_entries_are_rejected_without_quoting_a_password() {
         let message = error.to_string();
         assert!(message.contains(expected), "{sections}: {message}");
         assert!(!message.contains(PASSWORD), "{message}");
+    }
+}
+
+#[test]
+fn file_means_the_same_however_it_was_saved() {
+    let clean = format!("version: 1\n{FULL_FILE}");
+    let marked = format!("\u{feff}{}", clean.replace('\n', " \r\n\r\n"));
+    let expected = format!("{:?}", parse(&clean).unwrap());
+
+    for bytes in [
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        marked.into_bytes(),
+        [b"# f\xfcr\n", clean.as_bytes()].concat(),
+    ] {
+        let text = read_limited(bytes.as_slice()).unwrap();
+        assert_eq!(format!("{:?}", parse(&text).unwrap()), expected);
+    }
+
+    let error = read_limited(&b"# f\xfcr\nacls: [{user: 'a #\xfc'}]"[..]).unwrap_err();
+    assert!(error.to_string().starts_with("line 2 "), "{error}");
+}
+
+#[test]
+fn rule_that_cannot_match_is_rejected() {
+    for (section, reason) in [
+        (
+            "acls: [{user: 'user:bob', deny: [read], topics: [a]}]",
+            "write `User:bob`",
+        ),
+        (
+            "acls: [{user: bob, deny: [read], topics: ['a,b']}]",
+            "cannot contain ','",
+        ),
+        (
+            "quotas: [{user: '*', limits: {producer_byte_rate: 1MB}}]",
+            "not a wildcard",
+        ),
+    ] {
+        let error = parse(&format!("version: 1\n{section}")).unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
     }
 }

@@ -5,7 +5,7 @@ use crate::cmd::doctor::finding::{
 };
 use crate::cmd::environment::Environment;
 use crate::cmd::server::StartupConfig;
-use crate::cmd::server::child_processes::check_service_configs;
+use crate::cmd::server::child_processes::{check_masking_rules, check_service_configs};
 use crate::cmd::storage::{default_log_dir, would_format_at_startup};
 use cli_common::output::Failure;
 use cli_common::time::now_ms;
@@ -86,6 +86,7 @@ fn startup_errors(config: &Arc<NodeConfig>, environment: &Environment) -> Vec<St
     // The services load the node's security settings, and would repeat their errors.
     if errors.is_empty() {
         failures.extend(check_service_configs(config).err());
+        failures.extend(check_masking_rules(config).err());
     }
 
     match would_format_at_startup(config, environment) {

@@ -1,6 +1,5 @@
 //! The console's settings: `thalweg.console.*` in `server.properties`, and the flags that set them.
 
-use crate::invalid_value::InvalidValue;
 use auth::{Mechanism, Secret};
 use clap::Args;
 use cli_common::output::Failure;
@@ -18,7 +17,7 @@ pub(crate) struct ConsoleOptions {
     console_read_only: bool,
     /// Hide a record field in the console, such as customers:value.email, orders-*:key or t:header.user; may be
     /// repeated
-    #[arg(long, value_name = "TOPIC:FIELD", value_parser = parse_mask_rule)]
+    #[arg(long, value_name = "TOPIC:FIELD")]
     console_hide: Vec<String>,
     /// The issuer URL of an OpenID Connect provider for console logins; the brokers must accept its tokens
     #[arg(long, value_name = "URL", requires = "console_oidc_client")]
@@ -51,17 +50,6 @@ pub(crate) struct ConsoleOptions {
     /// A PEM file with the CA of the Connect workers' certificates [default: the system's CAs]
     #[arg(long, value_name = "FILE", requires = "console_connect")]
     console_connect_ca: Option<String>,
-}
-
-fn parse_mask_rule(text: &str) -> Result<String, InvalidValue> {
-    if text.contains(',') {
-        return Err(InvalidValue::CommaInMaskRule);
-    }
-
-    MaskingRules::default()
-        .add(text)
-        .map_err(InvalidValue::MaskRule)?;
-    Ok(text.to_owned())
 }
 
 impl ConsoleOptions {
@@ -109,7 +97,7 @@ fn read_secret(path: Option<&Path>) -> Result<Option<String>, Failure> {
         return Ok(None);
     };
 
-    match std::fs::read_to_string(path) {
+    match std::fs::File::open(path).and_then(text_file::read_to_string) {
         Ok(secret) => Ok(Some(secret.trim().to_owned())),
         Err(error) => Err(Failure::msg(format_args!(
             "cannot read the secret in {}: {error}",
@@ -126,13 +114,7 @@ pub(crate) fn read_console_settings<'c>(
     let value =
         |name: &str| config(&format!("thalweg.console.{name}")).filter(|value| !value.is_empty());
 
-    let mut masks = MaskingRules::default();
-    for rule in config::list_items(value("hide").unwrap_or_default()) {
-        masks
-            .add(rule)
-            .map_err(|error| Failure::msg(format!("thalweg.console.hide: {error}")))?;
-    }
-
+    let masks = parse_masking_rules(value("hide"))?;
     let oidc = read_oidc_config(&value, access)?;
     let read_only = value("read.only")
         .unwrap_or("false")
@@ -156,6 +138,17 @@ pub(crate) fn read_console_settings<'c>(
         connect: read_connect_workers(&value)?.map(Arc::new),
         cluster_name: None,
     })
+}
+
+/// Parses the value of `thalweg.console.hide`.
+pub(crate) fn parse_masking_rules(list: Option<&str>) -> Result<MaskingRules, Failure> {
+    let mut masks = MaskingRules::default();
+    for rule in config::list_items(list.unwrap_or_default()) {
+        masks.add(rule).map_err(|error| {
+            Failure::msg(format!("thalweg.console.hide (--console-hide): {error}"))
+        })?;
+    }
+    Ok(masks)
 }
 
 /// Reads `thalweg.console.oidc.*`. `value` looks up a config by the part of its name after `thalweg.console.`.

@@ -204,7 +204,8 @@ async fn set_min_isr(admin: &Admin, args: &FinishArgs) -> Result<(), Failure> {
 }
 
 fn read_password(file: &Path) -> Result<String, Failure> {
-    let password = std::fs::read_to_string(file)
+    let password = std::fs::File::open(file)
+        .and_then(text_file::read_to_string)
         .map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))?;
 
     if password.is_empty() || password.contains(['"', '\\', '\n']) {

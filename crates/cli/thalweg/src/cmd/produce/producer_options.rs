@@ -47,7 +47,7 @@ enum AcksArg {
 }
 
 fn parse_codec(name: &str) -> Result<Codec, InvalidValue> {
-    Codec::from_name(name).ok_or_else(|| InvalidValue::Codec {
+    Codec::from_name(&name.to_ascii_lowercase()).ok_or_else(|| InvalidValue::Codec {
         name: name.to_owned(),
     })
 }

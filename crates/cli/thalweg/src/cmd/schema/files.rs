@@ -4,10 +4,12 @@ use crate::cmd::schema::backend::to_failure;
 use crate::invalid_value::InvalidValue;
 use clap::Args;
 use cli_common::output::{Failure, print_json_line};
+use regex::Regex;
 use schema_formats::SchemaType;
 use schema_formats::registry::{ListFilter, NewSchema, Reference, RegistryChange, RegistryState};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// The version of a reference that stands for the subject's latest version.
@@ -75,7 +77,10 @@ pub(super) fn read_schema(
     kind: Option<SchemaType>,
     references: Vec<Reference>,
 ) -> Result<NewSchema, Failure> {
-    let by_name = match file.extension().and_then(|extension| extension.to_str()) {
+    let extension = file
+        .extension()
+        .map(|extension| extension.to_string_lossy().to_ascii_lowercase());
+    let by_name = match extension.as_deref() {
         Some("avsc") => Some(SchemaType::Avro),
         Some("json") => Some(SchemaType::Json),
         Some("proto") => Some(SchemaType::Protobuf),
@@ -88,22 +93,36 @@ pub(super) fn read_schema(
         ))
     })?;
 
+    let without_comments = match kind {
+        SchemaType::Avro | SchemaType::Protobuf => without_c_comments,
+        SchemaType::Json => str::to_owned,
+    };
     Ok(NewSchema {
-        text: read_text(file)?,
+        text: read_text(file, without_comments)?,
         kind: Some(kind.name().to_owned()),
         references,
         ..NewSchema::default()
     })
 }
 
-fn read_text(file: &Path) -> Result<String, Failure> {
-    let text = if file.as_os_str() == "-" {
-        std::io::read_to_string(std::io::stdin())
+fn read_text(file: &Path, without_comments: fn(&str) -> String) -> Result<String, Failure> {
+    let bytes = if file.as_os_str() == "-" {
+        let mut bytes = Vec::new();
+        std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)
     } else {
-        std::fs::read_to_string(file)
+        std::fs::read(file)
     };
 
-    text.map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))
+    bytes
+        .and_then(|bytes| Ok(text_file::decode_commented(&bytes, without_comments)?))
+        .map_err(|error| Failure::msg(format!("cannot read {}: {error}", file.display())))
+}
+
+/// Removes the `//` and `/* */` comments outside string literals.
+fn without_c_comments(text: &str) -> String {
+    let string_or_comment = r#"("(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*')|//.*|/\*(?s:.*?)\*/"#;
+    let pattern = Regex::new(string_or_comment).expect("the pattern is valid");
+    pattern.replace_all(text, "$1").into_owned()
 }
 
 /// Prints all schemas in dependency order, referenced schemas first.
@@ -155,7 +174,7 @@ fn exported_form(schema: &Value) -> Value {
 /// Reads a file written by `thalweg schema export` and returns the registry changes that register its schemas. The
 /// changes put each subject in IMPORT mode while its schemas are registered.
 pub(super) fn read_exported_schemas(file: &Path) -> Result<Vec<RegistryChange>, Failure> {
-    let text = read_text(file)?;
+    let text = read_text(file, str::to_owned)?;
     let mut changes = Vec::new();
     let mut subjects = BTreeSet::new();
 
@@ -207,4 +226,15 @@ fn parse_exported_schema(number: usize, line: &str) -> Result<(String, NewSchema
     }
 
     Ok((subject.to_owned(), schema))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_c_comments;
+
+    #[test]
+    fn only_comments_outside_strings_are_removed() {
+        let text = "a /* it's\n\" */ = \"x\\\"//y\" // z\n'/*' b";
+        assert_eq!(without_c_comments(text), "a  = \"x\\\"//y\" \n'/*' b");
+    }
 }

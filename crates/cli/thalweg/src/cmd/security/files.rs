@@ -48,7 +48,8 @@ pub(super) fn escape_property(value: &str) -> String {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path)
+    std::fs::File::open(path)
+        .and_then(text_file::read_to_string)
         .map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))
 }
 

@@ -4,10 +4,11 @@
 //! move to it. Each change is therefore copied, adapted or named to the operator, and never dropped silently.
 
 use super::cluster_state::ClusterState;
-use super::files::{self, escape_property};
+use super::files::escape_property;
 use super::node_config::server_properties;
 use super::nodes::{Node, Port, format_address};
 use cli_common::output::Failure;
+use cli_common::properties::read_properties_text;
 use config::{Properties, list_items};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -48,7 +49,7 @@ impl OperatorSettings {
         cluster: &ClusterState,
         overrides: &[(String, String)],
     ) -> Result<Self, Failure> {
-        let edited = Properties::parse(&files::read(file)?);
+        let edited = Properties::parse(&read_properties_text(file)?);
         let model = find_model(&edited, node, cluster).ok_or_else(|| {
             Failure::msg(format!(
                 "{} does not have the node.id of a node of this cluster",

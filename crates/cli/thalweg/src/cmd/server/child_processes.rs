@@ -4,7 +4,7 @@
 //! The node validates as much as it can before starting them, so an invalid setting or a port that is in use prevents
 //! the node from starting. If a child process fails later, the node keeps running.
 
-use crate::cmd::http_services::{SQL_SERVER_SETTING, read_console_settings};
+use crate::cmd::http_services::{SQL_SERVER_SETTING, parse_masking_rules, read_console_settings};
 use auth::{Mechanism, ScramCredential, ScramHash};
 use authorizer::Action;
 use cli_common::options::LogOptions;
@@ -94,6 +94,8 @@ const SQL_SERVER: ChildProcessKind = ChildProcessKind {
     ],
 };
 
+const MASKING_RULES_CONFIG: &str = "thalweg.console.hide";
+
 /// The node's configs that are passed on to the SQL server if they are set.
 const FORWARDED_SQL_CONFIGS: [&str; 3] = [
     "thalweg.sql.export.config.file",
@@ -134,7 +136,18 @@ pub(super) fn start_service_processes(
     let mut specs = Vec::new();
     if has_http {
         http_settings.extend(console_settings(&config));
-        specs.push(HTTP_SERVICES.process_spec(current_executable()?, &host, log, http_settings)?);
+        let mut spec =
+            HTTP_SERVICES.process_spec(current_executable()?, &host, log, http_settings)?;
+
+        // The console would show what the rule was meant to hide, but nothing else depends on the rule.
+        if let Err(failure) = check_masking_rules(&config) {
+            tracing::error!("the console is not started: {}", failure.into_message());
+            spec.listeners
+                .retain(|(port, _)| *port != ServicePort::Console);
+        }
+        if !spec.listeners.is_empty() {
+            specs.push(spec);
+        }
     }
     specs.extend(sql_spec);
 
@@ -163,10 +176,20 @@ pub(crate) fn check_service_configs(config: &NodeConfig) -> Result<(), Failure> 
     }
 
     if HTTP_SERVICES.is_enabled(config) {
-        read_console_settings(&|name| config.value(name), &access)?;
+        let all_but_masking_rules =
+            |name: &str| config.value(name).filter(|_| name != MASKING_RULES_CONFIG);
+        read_console_settings(&all_but_masking_rules, &access)?;
         HTTP_SERVICES.check_ports(config, &access)?;
     }
 
+    Ok(())
+}
+
+/// Checks the masking rules of the console, if it is enabled. An invalid rule stops only the console.
+pub(crate) fn check_masking_rules(config: &NodeConfig) -> Result<(), Failure> {
+    if non_empty_config_value(config, "thalweg.console.listen").is_some() {
+        parse_masking_rules(config.value(MASKING_RULES_CONFIG))?;
+    }
     Ok(())
 }
 

@@ -59,7 +59,8 @@ impl PasswordArgs {
 
 /// Reads enough to detect a password that is too long.
 pub(crate) fn read_limited(source: impl Read) -> io::Result<String> {
-    io::read_to_string(source.take(2 * PASSWORD_BYTES_MAX as u64))
+    // UTF-16 needs up to twice as many bytes as UTF-8.
+    text_file::read_to_string(source.take(4 * PASSWORD_BYTES_MAX as u64))
 }
 
 /// Returns the password in `text`, without its line ending.
@@ -124,6 +125,16 @@ mod tests {
         let endless = read_limited(std::io::repeat(b'x')).unwrap();
         for invalid in ["", "\n", "one\ntwo\n", "a\0b", &endless] {
             assert!(single_line(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn byte_order_mark_is_not_part_of_a_password() {
+        for bytes in [&b"\xef\xbb\xbfa \r\n"[..], b"\xff\xfea\0 \0\r\0\n\0"] {
+            assert_eq!(
+                single_line(&read_limited(bytes).unwrap()).as_deref(),
+                Ok("a ")
+            );
         }
     }
 }
