@@ -536,14 +536,17 @@ pub(super) fn image_scripts_read_mounted_files(
         "which KAFKA_SSL_KEY_CREDENTIALS names",
     )?;
     let login = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password=\"b}\"";
-    let server = "process.roles=broker,controller\nnode.id=1\nlog.dirs=data\nsasl.enabled.mechanisms=PLAIN\n\
+    let server = "\u{feff}process.roles=broker,controller\nnode.id=1\nlog.dirs=data\nsasl.enabled.mechanisms=PLAIN\n\
                   sasl.mechanism.inter.broker.protocol=PLAIN";
     for (path, text) in [
         ("mnt/shared/config/server.properties", server),
-        ("etc/kafka/secrets/password", "back\\slash\n"),
+        ("etc/kafka/secrets/password", "\u{feff}back\\slash\r\n"),
         (
             "jaas.conf",
-            &format!("// Users\nKafkaServer {{\n  {login}\n  user_a=\"b}}\";\n}};\nClient {{}};\n"),
+            &format!(
+                "/* KafkaServer {{ {login} user_a=\"old\"; }}; */\n\
+                 KafkaServer {{\n  {login} // the node\n  user_a=\"b}}\";\n}};\nClient {{}};\n"
+            ),
         ),
         (
             "client.properties",

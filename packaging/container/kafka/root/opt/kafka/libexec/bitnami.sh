@@ -15,7 +15,9 @@ read_file_variables() {
     local file_variable=${name}_FILE
     if [[ -n ${!file_variable:-} ]]; then
       require_readable "${!file_variable}" "which $file_variable names"
-      printf -v "$name" %s "$(<"${!file_variable}")"
+      local text
+      text=$(thalweg read-file text "${!file_variable}")
+      printf -v "$name" %s "$text"
     fi
   done
 }
@@ -62,7 +64,7 @@ add_bitnami_keystore() {
   if [[ $type == PEM ]]; then
     local key=${keystore%.pem}.key
     require_readable "$key" "the private key"
-    { cat "$key"; echo; cat "$keystore"; } >"$root/etc/kafka/keystore.pem"
+    { thalweg read-file text "$key"; echo; thalweg read-file text "$keystore"; echo; } >"$root/etc/kafka/keystore.pem"
     keystore=$root/etc/kafka/keystore.pem
   fi
 
@@ -221,7 +223,7 @@ add_listener_users() {
   [[ -z $users ]] || set_default "$(jaas_config_name "$1" PLAIN)" "$(login_module PLAIN "$users")"
 }
 
-# Prints the JAAS file, and the JAAS configs in the variables and in the mounted file.
+# Prints the login modules of the JAAS file, and the JAAS configs in the variables and in the mounted file.
 own_jaas_text() {
   local name
   for name in "${!KAFKA_@}"; do
@@ -230,10 +232,7 @@ own_jaas_text() {
   for name in "${!mounted_configs[@]}"; do
     [[ $name != *sasl.jaas.config ]] || echo "${mounted_configs[$name]}"
   done
-
-  local path
-  path=$(jaas_file)
-  [[ ! -r $path ]] || sed '\|^[[:space:]]*//|d' "$path"
+  printf '%s\n' "${jaas_modules[@]}"
 }
 
 # Enables Bitnami's mechanisms. Kerberos keeps Kafka's default, and the node refuses PLAIN without users.

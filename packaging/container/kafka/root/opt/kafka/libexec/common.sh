@@ -15,6 +15,16 @@ setting() {
   printf '%s' "${!name:-${!bitnami:-}}"
 }
 
+# Adds the entries of the properties file $1 to the associative array named $2.
+read_properties() {
+  local -n entries=$2
+  local name value
+  while IFS= read -rd '' name && IFS= read -rd '' value; do
+    [[ -z $name ]] || entries[$name]=$value
+  done < <(thalweg read-file entries "$1")
+  wait $! || exit 1
+}
+
 # The variables of Bitnami's image that are not configs. Each can be replaced by NAME_FILE.
 bitnami_variables=(
   KAFKA_CLIENT_{USERS,PASSWORDS,LISTENER_NAME,SASL_MECHANISM} KAFKA_{INTER_BROKER,CONTROLLER}_{USER,PASSWORD}

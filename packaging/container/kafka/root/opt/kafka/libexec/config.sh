@@ -32,42 +32,11 @@ property() {
   printf '%s=%s\n' "$1" "${value//[$'\n\r']/ }"
 }
 
-# Records the config in $1, an entry of a properties file. Of the escapes, this knows only those that stand for their
-# own character, such as `\:`.
-add_mounted_entry() {
-  local entry='^([^=:[:space:]]+)[[:space:]]*[=:]?[[:space:]]*(.*[^[:space:]])?'
-  [[ $1 =~ $entry ]] || return 0
-  local name=${BASH_REMATCH[1]//\\/}
-  local value=${BASH_REMATCH[2]}
-
-  [[ $value != *\\* ]] || value=$(sed -E 's/\\(.)/\1/g' <<<"$value")
-  mounted_configs[$name]=$value
-}
-
 # Reads the mounted file, if there is one, in the format of Java's properties.
 read_mounted_configs() {
   [[ -n $mounted ]] || return 0
   require_readable "$mounted" "the config file"
-  local text
-  text=$(<"$mounted")
-  text=${text//$'\r\n'/$'\n'}
-
-  # A line continues if it ends with an odd number of backslashes, unless it is a comment.
-  local continued='(^|[^\\])(\\\\)*\\$'
-  local entry=''
-  local line
-  while IFS= read -r line; do
-    line=${line#"${line%%[![:space:]]*}"}
-    [[ -n $entry || $line != [#!]* ]] || continue
-
-    if [[ $line =~ $continued ]]; then
-      entry+=${line%\\}
-    else
-      add_mounted_entry "$entry$line"
-      entry=''
-    fi
-  done <<<"${text//$'\r'/$'\n'}"
-  add_mounted_entry "$entry"
+  read_properties "$mounted" mounted_configs
 }
 
 # Prints the value of the config $1, or nothing if it is not set.

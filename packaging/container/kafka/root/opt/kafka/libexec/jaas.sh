@@ -1,7 +1,7 @@
 # Translates the KafkaServer section of a JAAS file into configs.
 
-# A quoted value, in which a brace or a semicolon has no meaning.
-jaas_string='"(\\.|[^"\\])*"'
+# The login modules of that section, each as a value of sasl.jaas.config.
+jaas_modules=()
 
 # Prints the path of the JAAS file: the one that KAFKA_OPTS names, or else Bitnami's.
 jaas_file() {
@@ -31,43 +31,25 @@ add_login_module() {
   done
 }
 
-# Applies the login modules in the section $1.
-add_jaas_section() {
-  local module="^[[:space:]]*(($jaas_string|[^;\"])+;)"
-  local rest=$1
-  local modules=()
-  while [[ $rest =~ $module ]]; do
-    modules+=("${BASH_REMATCH[1]}")
-    rest=${rest:${#BASH_REMATCH[0]}}
-  done
-  [[ -z ${rest//[[:space:]]/} ]] || fail "a login module in the JAAS file does not end with a semicolon"
-
-  if ((${#modules[@]} == 1)); then
-    set_default sasl.jaas.config "${modules[0]}"
-    return
-  fi
-  for module in "${modules[@]}"; do
-    add_login_module "$module"
-  done
-}
-
-add_jaas_file() {
+read_jaas_file() {
   local path
   path=$(jaas_file)
   [[ -n $path ]] || return 0
   require_readable "$path" "the JAAS file"
 
-  local text
-  text=" $(sed '\|^[[:space:]]*//|d' "$path")"
-  if [[ $text == *.KafkaServer* ]]; then
-    fail "$path has a section for one listener, which is not supported: set" \
-      "KAFKA_LISTENER_NAME_<LISTENER>_<MECHANISM>_SASL_JAAS_CONFIG instead"
+  mapfile -t jaas_modules < <(thalweg read-file jaas "$path")
+  wait $! || exit 1
+  ((${#jaas_modules[@]} > 0)) || warn "ignoring the JAAS file $path: it has no KafkaServer section"
+}
+
+add_jaas_modules() {
+  if ((${#jaas_modules[@]} == 1)); then
+    set_default sasl.jaas.config "${jaas_modules[0]}"
+    return
   fi
 
-  local section="[[:space:];]KafkaServer[[:space:]]*\\{(($jaas_string|[^}\"])*)\\}"
-  if [[ $text =~ $section ]]; then
-    add_jaas_section "${BASH_REMATCH[1]}"
-  else
-    warn "ignoring the JAAS file $path: it has no KafkaServer section"
-  fi
+  local module
+  for module in "${jaas_modules[@]}"; do
+    add_login_module "$module"
+  done
 }
