@@ -2,6 +2,7 @@
 //! combines several of its requests.
 
 mod acl_roles;
+mod cleanup;
 mod group_lag;
 mod health;
 mod mirror_json;
@@ -13,6 +14,7 @@ mod replication;
 mod topic_limits;
 
 pub use acl_roles::{ACL_ROLES, AclRole};
+pub use cleanup::TopicCleanup;
 pub use group_lag::{offset_lag, partition_owners};
 pub use health::{
     ClusterHealth, HealthFinding, HealthProblem, HealthSeverity, check_health,

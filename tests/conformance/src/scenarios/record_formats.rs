@@ -114,6 +114,10 @@ pub(super) fn produce_and_consume(context: &ScenarioContext<'_>) -> Result<(), T
     check_undecodable_records(&shell).context("undecodable records")?;
     check_stop_positions(&shell).context("--until")?;
     check_filter(&shell).context("--filter")?;
+    check_copy_of_transactions(&shell).context("a copy of old and aborted records")?;
+    check_foreign_schema_ids(&shell).context("schema IDs of another registry")?;
+    check_tombstone_finds_key(&shell).context("a tombstone for a misplaced key")?;
+    check_export_with_gap(&shell).context("records that are deleted during an export")?;
     check_schema_registered_later(context, &shell)
         .context("a schema that is registered while consuming")?;
     check_schema_commands_use_url(&shell).context("`thalweg schema` with a registry URL")?;
@@ -409,6 +413,70 @@ fn check_filter(shell: &Shell<'_>) -> Result<(), TestError> {
     )
 }
 
+fn check_copy_of_transactions(shell: &Shell<'_>) -> Result<(), TestError> {
+    let copy = shell.run(
+        "thalweg topic create log-copy -c retention.ms=-1
+        thalweg consume log --until 7 -o json | thalweg produce log-copy -i json",
+    )?;
+    ensure(!copy.stderr.contains("retention"), || copy.stderr.clone())?;
+    shell.expect("thalweg consume log-copy", &["0", "1", "5", "6"])?;
+
+    let expiring = shell.run(
+        "thalweg topic create expiring -c retention.ms=86400000
+        thalweg consume log -o json | thalweg produce expiring -i json",
+    )?;
+    ensure_contains(&expiring.stderr, &["older than the retention of expiring"])
+}
+
+/// In the other registry, the ID 3 stood for the schema of the topic `avro`. Here it is a JSON Schema.
+fn check_foreign_schema_ids(shell: &Shell<'_>) -> Result<(), TestError> {
+    shell.run("thalweg schema register imported-value r.avsc")?;
+
+    for options in ["", "--schema-registry $URL"] {
+        let import =
+            |line: &str| format!("echo '{line}' | thalweg produce imported -i json {options}");
+        let raw = r#"{"value":{"hex":"000000000302"}}"#;
+        shell.expect_error(&import(raw), "not a version of subject imported-value")?;
+
+        shell.run(&import(r#"{"value":{"km":1},"value_schema_id":3}"#))?;
+        shell.expect(
+            &format!("thalweg consume imported --from -1 -o json | {VALUE_FIELDS}"),
+            &[r#"{"km":1},"value_schema_id":2"#],
+        )?;
+    }
+    Ok(())
+}
+
+/// The hash of the key `a` selects partition 1.
+fn check_tombstone_finds_key(shell: &Shell<'_>) -> Result<(), TestError> {
+    shell.run(
+        r"thalweg topic create profiles -p 3 -c cleanup.policy=compact
+        echo a:1 | thalweg produce profiles -K : -p 2
+        printf 'a:\r\n' | thalweg produce profiles -K : -Z",
+    )?;
+
+    let records = ["1 a -1", "2 a -1", "2 a 1"];
+    shell
+        .expect(
+            r"thalweg consume profiles -f '%p %k %S\n' | LC_ALL=C sort",
+            &records,
+        )
+        .map(drop)
+}
+
+/// The full pipe stops `consume` within its first fetch, until the records are deleted.
+fn check_export_with_gap(shell: &Shell<'_>) -> Result<(), TestError> {
+    for (topic, options) in [("gap", ""), ("group-gap", "-g export")] {
+        let script = format!(
+            "printf '%01000d\\n' $(seq 6000) | thalweg produce {topic}
+            thalweg consume {topic} {options} |
+                {{ read -r; thalweg topic trim {topic} --before 5999; cat; }} > /dev/null"
+        );
+        shell.expect_error(&script, "the output is incomplete")?;
+    }
+    Ok(())
+}
+
 pub(super) fn rest_proxy_reads_by_offset(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = context
         .launch_config_for(context.harness.target)?
@@ -467,5 +535,16 @@ pub(super) fn rest_proxy_reads_by_offset(context: &ScenarioContext<'_>) -> Resul
     ] {
         ensure_contains(&shell.run(&get(query))?.stdout_text(), &parts).context(query)?;
     }
+    check_consumer_uri(&shell).context("base_uri")?;
     proxy.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+/// A client must be able to use `base_uri`, whatever the names of its group and instance.
+fn check_consumer_uri(shell: &Shell<'_>) -> Result<(), TestError> {
+    let script = r#"send() { curl -sf -H 'Content-Type: application/vnd.kafka.v2+json' "$@"; }
+        uri=$(send "$URL/consumers/a%2Fb%20c" -d '{"name": "d?e"}' | grep -o 'http[^"]*')
+        send -X DELETE "$uri"; echo "${uri#"$URL"}""#;
+    shell
+        .expect(script, &["/consumers/a%2Fb%20c/instances/d%3Fe"])
+        .map(drop)
 }

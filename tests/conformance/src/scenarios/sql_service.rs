@@ -521,8 +521,7 @@ pub(super) fn skipped_records_are_reported(context: &ScenarioContext<'_>) -> Res
     let bootstrap = node.await_ready()?;
     let mut consume = Command::new(thalweg_binary(context)?);
     consume.args([
-        "consume", topic, "--from", "earliest", "--count", "1", "--output", "json", "-b",
-        &bootstrap,
+        "consume", topic, "--follow", "--count", "1", "--output", "json", "-b", &bootstrap,
     ]);
     let record = run(&mut consume, CLIENT_DEADLINE)?.stdout_text();
     expect_all(

@@ -5,6 +5,7 @@ mod consume_loop;
 mod print;
 mod share_group;
 mod until;
+mod wait;
 
 pub(crate) use args::ConsumeArgs;
 use cli_common::output::Failure;

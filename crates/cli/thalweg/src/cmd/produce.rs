@@ -4,12 +4,15 @@
 //! queue, so input of any length is processed in constant memory.
 
 mod creation_notice;
+mod input;
 mod json;
 mod producer_options;
+mod tombstones;
+mod topic_writer;
 
 use crate::cmd::schema::records::{EncodeArgs, Field, FieldInput, RecordEncoder};
 use crate::invalid_value::InvalidValue;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, ProgressReporter};
@@ -17,27 +20,21 @@ use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
 use client::{FailurePolicy, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 pub(crate) use creation_notice::CreationNotice;
+use input::InputFormat;
 pub(crate) use json::is_hex_object;
 pub(crate) use producer_options::ProducerArgs;
 use record::Header;
 use serde_json::json;
 use std::borrow::Cow;
-use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
-use tokio::sync::mpsc;
 use tokio::time::Duration;
+use topic_writer::TopicWriter;
 
 /// Default batch size in bytes, before compression.
 const BATCH_BYTES: usize = 128 * 1024;
-/// Number of bytes per read of the input.
-const BLOCK_BYTES: usize = 256 * 1024;
-/// Maximum number of blocks queued for the sender.
-const MAX_QUEUED_LINE_BLOCKS: usize = 16;
 /// The longest transaction timeout that brokers allow by default (`transaction.max.timeout.ms`).
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
-/// Maximum line length. No broker would accept a larger record.
-const MAX_LINE_BYTES: usize = 256 * 1024 * 1024;
 
 #[derive(Args)]
 #[command(after_help = examples!(
@@ -73,7 +70,8 @@ pub(crate) struct ProduceArgs {
     encoding: EncodeArgs,
     #[command(flatten)]
     producer_args: ProducerArgs,
-    /// Send empty values as null (tombstones), and empty keys too
+    /// Send empty values as null (tombstones), and empty keys too. Without --partition, a compacted topic is read
+    /// first, to delete each key in every partition that has it
     #[arg(long, short = 'Z', alias = "tombstone")]
     tombstones: bool,
     /// Send all records in one transaction, so read_committed consumers see all or none
@@ -81,17 +79,6 @@ pub(crate) struct ProduceArgs {
     transaction: bool,
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
-}
-
-/// The input line format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum InputFormat {
-    /// A value, or a key and a value
-    Text,
-    /// A JSON object with key, value, headers and timestamp, as printed by `thalweg consume --output json`
-    Json,
-    /// The whole input is the value of one record
-    Whole,
 }
 
 /// The target partition.
@@ -196,7 +183,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         .build_encoder(&command.connection, &client, &command.topic)
         .await?;
     let creation_notice = CreationNotice::prepare(&client, &command.topic).await?;
-    let producer = Producer::new(client, options).await?;
+    let producer = Producer::new(client.clone(), options).await?;
 
     // Progress output would mix with the lines that the user is typing.
     let is_interactive = command.file.as_os_str() == "-" && io::stdin().is_terminal();
@@ -204,6 +191,12 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     let separator = command.key_separator.as_deref().map(unescape);
     let mut sender = LineSender {
         command: &command,
+        writer: TopicWriter::new(
+            &client,
+            &producer,
+            &command.topic,
+            command.connection.timeout(),
+        ),
         encoder,
         creation_notice,
         separator: separator.as_deref(),
@@ -211,7 +204,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
         line_number: 0,
     };
 
-    let sending = sender.send_all(&producer, &mut progress);
+    let sending = sender.send_all(&mut progress);
     if command.transaction {
         run_in_transaction(&producer, sending).await?;
     } else {
@@ -276,6 +269,7 @@ fn unique_transaction_options() -> TransactionOptions {
 
 struct LineSender<'a> {
     command: &'a ProduceArgs,
+    writer: TopicWriter<'a>,
     encoder: RecordEncoder,
     creation_notice: CreationNotice,
     separator: Option<&'a [u8]>,
@@ -285,44 +279,36 @@ struct LineSender<'a> {
     line_number: u64,
 }
 
-impl LineSender<'_> {
+impl<'a> LineSender<'a> {
     /// Sends all input lines and waits until they are appended.
-    async fn send_all(
-        &mut self,
-        producer: &Producer,
-        progress: &mut ProgressReporter,
-    ) -> Result<(), Failure> {
+    async fn send_all(&mut self, progress: &mut ProgressReporter) -> Result<(), Failure> {
         let file = &self.command.file;
-        let mut blocks = spawn_reader(file, self.command.input)?;
+        let mut blocks = input::spawn_reader(file, self.command.input)?;
 
         while let Some(block) = blocks.recv().await {
             let block = block.map_err(|error| {
                 Failure::msg(format!("cannot read {}: {error}", file.display()))
             })?;
-            // Without its final newline, the block does not split into an extra empty line.
-            let lines = block
-                .strip_suffix(b"\n")
-                .unwrap_or(&block)
-                .split(|byte| *byte == b'\n');
+            let lines = input::lines(&block, self.command.input);
             let records = match self.command.input {
-                InputFormat::Text => self.send_text(producer, lines).await,
-                InputFormat::Json => self.send_json(producer, lines).await,
-                InputFormat::Whole => self.send_text(producer, std::iter::once(&block[..])).await,
+                InputFormat::Text | InputFormat::Binary => self.send_text(lines).await,
+                InputFormat::Json => self.send_json(lines).await,
+                InputFormat::Whole => self.send_text(std::iter::once(&block[..])).await,
             };
             self.creation_notice.print_if_created();
 
             match records {
                 Ok(records) => progress.add(records, block.len() as u64),
-                Err(SendError::Producer(error)) => return Err(error.into()),
+                Err(SendError::Failed(failure)) => return Err(failure),
                 Err(SendError::InvalidLine(reason)) => {
                     // Wait for the earlier lines, so that the user knows where to resume.
-                    producer.flush().await?;
+                    self.writer.flush().await?;
                     return Err(self.invalid_line_failure(&reason));
                 }
             }
         }
 
-        Ok(producer.flush().await?)
+        self.writer.flush().await
     }
 
     /// Describes why the current line was not sent, and what became of the lines before it.
@@ -343,7 +329,6 @@ impl LineSender<'_> {
     /// Sends each line as a value, or as a key and a value. Returns the number of records sent.
     async fn send_text<'b>(
         &mut self,
-        producer: &Producer,
         lines: impl Iterator<Item = &'b [u8]>,
     ) -> Result<u64, SendError> {
         let now = now_ms();
@@ -371,10 +356,7 @@ impl LineSender<'_> {
                 headers: &self.headers,
                 timestamp_ms: Some(now),
             };
-            producer
-                .send(&self.command.topic, &record)
-                .await
-                .map_err(SendError::Producer)?;
+            self.writer.send(&record).await.map_err(SendError::Failed)?;
             records += 1;
         }
         Ok(records)
@@ -383,9 +365,12 @@ impl LineSender<'_> {
     /// Splits a line at the key separator. A line that is not split gets the key from `--key`, which is required if a
     /// separator was given.
     fn split_key_and_value<'l>(
-        &'l self,
+        &self,
         line: &'l [u8],
-    ) -> Result<(Option<&'l [u8]>, &'l [u8]), SendError> {
+    ) -> Result<(Option<&'l [u8]>, &'l [u8]), SendError>
+    where
+        'a: 'l,
+    {
         let default_key = self.command.key.as_deref().map(str::as_bytes);
         let Some(separator) = self.separator else {
             return Ok((default_key, line));
@@ -423,7 +408,6 @@ impl LineSender<'_> {
     /// Sends the record that each line describes, skipping blank lines. Returns the number of records sent.
     async fn send_json<'b>(
         &mut self,
-        producer: &Producer,
         lines: impl Iterator<Item = &'b [u8]>,
     ) -> Result<u64, SendError> {
         let mut records = 0;
@@ -458,10 +442,10 @@ impl LineSender<'_> {
                 headers: &headers,
                 timestamp_ms: input.timestamp_ms,
             };
-            producer
-                .send(&self.command.topic, &record)
-                .await
-                .map_err(SendError::Producer)?;
+            self.writer.send(&record).await.map_err(SendError::Failed)?;
+            if let Some(timestamp_ms) = record.timestamp_ms {
+                self.writer.warn_if_expired(timestamp_ms).await;
+            }
             records += 1;
         }
         Ok(records)
@@ -497,7 +481,7 @@ impl LineSender<'_> {
 /// The reason why the current line was not sent.
 enum SendError {
     InvalidLine(String),
-    Producer(client::Error),
+    Failed(Failure),
 }
 
 fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
@@ -531,123 +515,9 @@ pub(crate) fn unescape(text: &str) -> Vec<u8> {
     }
 }
 
-type LineBlockResult = io::Result<Vec<u8>>;
-
-/// Starts a thread that reads blocks of complete lines, or the whole input as one block.
-fn spawn_reader(
-    file: &PathBuf,
-    format: InputFormat,
-) -> Result<mpsc::Receiver<LineBlockResult>, Failure> {
-    let input: Box<dyn Read + Send> = if file.as_os_str() == "-" {
-        Box::new(io::stdin())
-    } else {
-        let opened = File::open(file)
-            .map_err(|error| Failure::msg(format!("cannot open {}: {error}", file.display())))?;
-        Box::new(opened)
-    };
-
-    let (sender, receiver) = mpsc::channel(MAX_QUEUED_LINE_BLOCKS);
-    let send = move |block| sender.blocking_send(block).is_ok();
-    std::thread::Builder::new()
-        .name("input".to_owned())
-        .spawn(move || match format {
-            InputFormat::Text | InputFormat::Json => read_line_blocks(input, send),
-            // The send fails only if the command has ended already.
-            InputFormat::Whole => _ = send(read_whole(input)),
-        })
-        .map_err(|error| Failure::msg(format!("cannot start a thread: {error}")))?;
-
-    Ok(receiver)
-}
-
-fn read_whole(input: impl Read) -> LineBlockResult {
-    let mut bytes = Vec::new();
-    input
-        .take(MAX_LINE_BYTES as u64 + 1)
-        .read_to_end(&mut bytes)?;
-    if bytes.len() > MAX_LINE_BYTES {
-        return Err(io::Error::other(format!(
-            "the input is longer than {MAX_LINE_BYTES} bytes"
-        )));
-    }
-    Ok(bytes)
-}
-
-/// Splits the input into blocks at line ends. The last block may lack a trailing newline. Stops after an error, or when
-/// `send` returns false.
-fn read_line_blocks(mut input: impl Read, mut send: impl FnMut(LineBlockResult) -> bool) {
-    let mut buffer: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
-    let mut chunk = vec![0; BLOCK_BYTES];
-
-    loop {
-        let bytes = match input.read(&mut chunk) {
-            Ok(0) => break,
-            Ok(length) => &chunk[..length],
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => {
-                send(Err(error));
-                return;
-            }
-        };
-
-        match bytes.iter().rposition(|byte| *byte == b'\n') {
-            Some(last_newline) => {
-                let (lines, partial_line) = bytes.split_at(last_newline + 1);
-                buffer.extend_from_slice(lines);
-                let block = std::mem::replace(&mut buffer, partial_line.to_vec());
-                let is_sent = send(Ok(block));
-                if !is_sent {
-                    return;
-                }
-            }
-            None if buffer.len() + bytes.len() > MAX_LINE_BYTES => {
-                send(Err(io::Error::other(format!(
-                    "a line is longer than {MAX_LINE_BYTES} bytes"
-                ))));
-                return;
-            }
-            None => buffer.extend_from_slice(bytes),
-        }
-    }
-
-    if !buffer.is_empty() {
-        send(Ok(buffer));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// A reader that returns its bytes in fixed-size chunks.
-    struct ChunkedReader<'a>(&'a [u8], usize);
-
-    impl Read for ChunkedReader<'_> {
-        fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-            let len = self.1.min(self.0.len()).min(buf.len());
-            buf[..len].copy_from_slice(&self.0[..len]);
-            self.0 = &self.0[len..];
-            Ok(len)
-        }
-    }
-
-    #[test]
-    fn blocks_contain_complete_lines_for_any_read_size() {
-        let text = b"one\n\ntwo and more\nlast without an end";
-        for chunk_size in 1..=text.len() {
-            let mut blocks = Vec::new();
-            read_line_blocks(ChunkedReader(text, chunk_size), |block| {
-                blocks.push(block.expect("reads"));
-                true
-            });
-            assert_eq!(blocks.concat(), text);
-            let (last, others) = blocks
-                .split_last()
-                .expect("there should be at least one block");
-            assert!(others.iter().all(|block| block.ends_with(b"\n")));
-            assert_eq!(*last, b"last without an end");
-        }
-    }
 
     #[test]
     fn headers_are_accepted_as_kcat_and_rpk_write_them() {

@@ -72,9 +72,10 @@ pub(crate) struct ConsumeArgs {
     /// Separator between headers, key and value; implies --print-key unless --print-headers is given [default: \t]
     #[arg(long, short = 'K', value_name = "TEXT")]
     pub(super) key_separator: Option<String>,
-    /// Whether to show records of open and aborted transactions
-    #[arg(long, alias = "isolation-level", value_enum, default_value_t = IsolationArg::ReadUncommitted)]
-    pub(super) isolation: IsolationArg,
+    /// Whether to show records of open and aborted transactions [default: read_uncommitted; read_committed with
+    /// --output json, so that a copy does not commit aborted records]
+    #[arg(long, alias = "isolation-level", value_enum)]
+    pub(super) isolation: Option<IsolationArg>,
     #[command(flatten)]
     pub(super) decoding: DecodeArgs,
     #[command(flatten)]
@@ -108,8 +109,9 @@ pub(super) fn parse_count(text: &str) -> Result<u64, InvalidValue> {
 impl ConsumeArgs {
     pub(super) fn isolation(&self) -> Isolation {
         match self.isolation {
-            IsolationArg::ReadUncommitted => Isolation::ReadUncommitted,
-            IsolationArg::ReadCommitted => Isolation::ReadCommitted,
+            Some(IsolationArg::ReadCommitted) => Isolation::ReadCommitted,
+            None if self.connection.output == OutputFormat::Json => Isolation::ReadCommitted,
+            Some(IsolationArg::ReadUncommitted) | None => Isolation::ReadUncommitted,
         }
     }
 

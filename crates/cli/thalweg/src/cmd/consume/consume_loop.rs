@@ -3,6 +3,9 @@
 
 use super::print::{RecordPrinter, key_and_value_bytes};
 use super::until::StopPosition;
+use super::wait::{
+    shutdown_signal, sleep_until_or_forever, to_instant, wait_if, wait_until_stdout_closed,
+};
 use crate::cmd::consume::args::ConsumeArgs;
 use crate::cmd::topic::select_partitions;
 use crate::names;
@@ -10,19 +13,15 @@ use crate::position::OffsetPosition;
 use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::time::now_ms;
 use client::{
-    Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent,
-    GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy, PartitionRecords, Start,
-    TopicPartition,
+    Admin, Client, Consumer, ConsumerOptions, Discontinuity, ErrorCode, GroupConsumer,
+    GroupConsumerEvent, GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy,
+    PartitionRecords, Start, TopicPartition,
 };
 use record::RecordView;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::ops::{ControlFlow, Range};
-use std::os::fd::AsFd;
 use std::pin::pin;
-use tokio::io::Interest;
-use tokio::net::unix::pipe::Sender;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Duration, Instant};
 
 /// Offset commit interval, like `auto.commit.interval.ms`.
@@ -146,13 +145,10 @@ impl<'a> ConsumeLoop<'a> {
 
     /// Assigns one partition at the position `--from`, with a warning if that is out of range. Returns its end offset.
     async fn assign_partition(&mut self, topic: &str, partition: i32) -> Result<i64, Failure> {
-        let (start, end) = self
-            .client
-            .offset_range(topic, partition, self.isolation)
-            .await?;
+        let Range { start, end } = self.readable_offsets(topic, partition).await?;
         let (from, out_of_range) = self.command.from.resolve_in_range(start, end);
         if let Some(reason) = out_of_range {
-            eprintln!("thalweg: {topic}-{partition} {reason}");
+            output::print_notice(format_args!("{topic}-{partition} {reason}"));
         }
 
         if let RecordSource::Standalone(consumer) = &mut self.source {
@@ -176,12 +172,27 @@ impl<'a> ConsumeLoop<'a> {
         }
     }
 
-    async fn end_offset(&self, (topic, partition): &TopicPartition) -> Result<i64, Failure> {
-        let (_, end) = self
-            .client
-            .offset_range(topic, *partition, self.isolation)
-            .await?;
-        Ok(end)
+    /// Returns the offsets that a partition has now. Warns if an open transaction hides records from an export.
+    async fn readable_offsets(&self, topic: &str, partition: i32) -> Result<Range<i64>, Failure> {
+        let offsets = |isolation| self.client.offset_range(topic, partition, isolation);
+
+        let is_export = self.isolation == Isolation::ReadCommitted
+            && self.command.isolation.is_none()
+            && self.stop == StopPosition::BeforeEnd(0);
+        // Read the high watermark first, so that records that arrive in between do not look hidden.
+        let high_watermark = if is_export {
+            Some(offsets(Isolation::ReadUncommitted).await?.1)
+        } else {
+            None
+        };
+        let (start, end) = offsets(self.isolation).await?;
+
+        if high_watermark.is_some_and(|high_watermark| high_watermark > end) {
+            output::print_warning(format_args!(
+                "reading of {topic}-{partition} stops at offset {end}, where a transaction is still open"
+            ));
+        }
+        Ok(start..end)
     }
 
     /// Limits each partition to its current end, now that the time of `--until` has come. Otherwise a partition that
@@ -189,8 +200,9 @@ impl<'a> ConsumeLoop<'a> {
     async fn on_stop_time(&mut self) -> Result<(), Failure> {
         self.future_stop_ms = None;
         for (topic_partition, range) in self.ranges.clone() {
-            let end = self.end_offset(&topic_partition).await?;
-            self.set_range(topic_partition, range.start, end);
+            let (topic, partition) = &topic_partition;
+            let offsets = self.readable_offsets(topic, *partition).await?;
+            self.set_range(topic_partition, range.start, offsets.end);
         }
         Ok(())
     }
@@ -368,8 +380,10 @@ impl<'a> ConsumeLoop<'a> {
         }
 
         for (topic_partition, position) in partitions {
-            let end = self.end_offset(&topic_partition).await?;
-            self.set_range(topic_partition, position, end);
+            let (topic, partition) = &topic_partition;
+            let offsets = self.readable_offsets(topic, *partition).await?;
+            // A group whose offset has expired resumes at the start of the log, as in Kafka.
+            self.set_range(topic_partition, position.max(offsets.start), offsets.end);
         }
         Ok(())
     }
@@ -406,6 +420,8 @@ impl<'a> ConsumeLoop<'a> {
         records: &PartitionRecords,
         printer: &mut RecordPrinter,
     ) -> Result<(), Failure> {
+        self.check_continuity(records)?;
+
         printer.start_fetch();
         let Some(interrupted_at) = self.print_records(records, printer, None)? else {
             return Ok(());
@@ -420,6 +436,27 @@ impl<'a> ConsumeLoop<'a> {
 
         self.print_records(records, printer, Some(interrupted_at))?;
         Ok(())
+    }
+
+    /// Fails if a group member has skipped records that existed when it got the partition, unless it follows the topic.
+    fn check_continuity(&self, records: &PartitionRecords) -> Result<(), Failure> {
+        let Some(cause) = records.discontinuity.filter(|_| !self.command.follow) else {
+            return Ok(());
+        };
+        let topic = records.topic.to_string();
+        let partition = records.partition;
+
+        match (cause, self.ranges.get(&(topic.clone(), partition))) {
+            (_, None) => Ok(()),
+            (Discontinuity::OutOfRange { position }, Some(range)) if position < range.start => {
+                Ok(())
+            }
+            _ => Err(read_failure(client::Error::PositionLost {
+                topic,
+                partition,
+                cause,
+            })),
+        }
     }
 
     /// Prints the records within the partition's remaining range, and advances the range. Without `resume_at`, stops
@@ -483,8 +520,12 @@ impl RecordSource {
         command: &ConsumeArgs,
         topics: &[client::TopicMetadata],
     ) -> Result<RecordSource, Failure> {
-        let offset_reset =
-            offset_reset_policy(command.from, command.follow || command.group.is_some());
+        // A group must not be stuck at an expired offset, so `check_continuity` finds its gaps instead.
+        let offset_reset = if command.follow || command.group.is_some() {
+            OffsetResetPolicy::Earliest
+        } else {
+            OffsetResetPolicy::Fail
+        };
         let consumer_options = ConsumerOptions {
             isolation: command.isolation(),
             offset_reset,
@@ -517,7 +558,7 @@ impl RecordSource {
     async fn poll(&mut self) -> Result<GroupConsumerEvent, Failure> {
         Ok(match self {
             RecordSource::Standalone(consumer) => {
-                GroupConsumerEvent::Records(consumer.poll().await?)
+                GroupConsumerEvent::Records(consumer.poll().await.map_err(read_failure)?)
             }
             RecordSource::Member(member) => member.poll().await?,
         })
@@ -584,62 +625,6 @@ impl PassEnd {
     }
 }
 
-/// Converts milliseconds since the Unix epoch to an instant. Returns `None` if the time is too far in the future.
-fn to_instant(millis: i64) -> Option<Instant> {
-    let wait_ms = millis.saturating_sub(now_ms()).max(0);
-    Instant::now().checked_add(Duration::from_millis(wait_ms.unsigned_abs()))
-}
-
-/// Waits until `moment`, or forever if it is `None`.
-async fn sleep_until_or_forever(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits for `future` if `is_enabled`. Otherwise waits forever, and never polls it.
-pub(super) async fn wait_if<T>(is_enabled: bool, future: impl Future<Output = T>) -> T {
-    if is_enabled {
-        future.await
-    } else {
-        std::future::pending().await
-    }
-}
-
-/// Waits for SIGINT or SIGTERM, so that a group member can commit and leave before exiting.
-pub(super) async fn shutdown_signal() -> Result<(), Failure> {
-    let to_failure =
-        |error: io::Error| Failure::msg(format!("failed to install signal handlers: {error}"));
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(to_failure)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(to_failure)?;
-
-    tokio::select! {
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-    }
-}
-
-/// Waits until the process that reads stdout has closed the pipe. Without this check, `--follow` would notice the
-/// closed pipe only when it prints the next record, which may never arrive.
-pub(super) async fn wait_until_stdout_closed() {
-    // Duplicate the stdout descriptor only to poll it, never to write to it. The descriptor's flags are left unchanged,
-    // so writes to stdout still block.
-    let watched = io::stdout()
-        .as_fd()
-        .try_clone_to_owned()
-        .and_then(Sender::from_owned_fd_unchecked);
-    let Ok(watched) = watched else {
-        // A regular file cannot be polled, and has no reader that could close it.
-        return std::future::pending().await;
-    };
-
-    if let Err(error) = watched.ready(Interest::ERROR).await {
-        tracing::debug!(%error, "failed to watch standard output");
-        std::future::pending().await
-    }
-}
-
 pub(super) fn flush_to_stdout(out: &mut Vec<u8>) -> io::Result<()> {
     // Flush after writing, because `Stdout` is line-buffered and the output may not end with a newline.
     let mut stdout = io::stdout().lock();
@@ -649,13 +634,14 @@ pub(super) fn flush_to_stdout(out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns what the consumer does when its position is out of range, for example because retention deleted the next
-/// record. It fails if the user asked for a specific offset without `--follow`. Otherwise it continues at the earliest
-/// offset.
-fn offset_reset_policy(from: OffsetPosition, follow: bool) -> OffsetResetPolicy {
-    match from {
-        OffsetPosition::At(Start::Offset(_)) if !follow => OffsetResetPolicy::Fail,
-        _ => OffsetResetPolicy::Earliest,
+/// Converts an error of the consumer, and explains a gap.
+fn read_failure(error: client::Error) -> Failure {
+    match error.code() {
+        Some(ErrorCode::OffsetOutOfRange) => Failure::msg(format!(
+            "{error}. Records were deleted before they were read, so the output is incomplete; raise the topic's \
+             retention, or start later with --from"
+        )),
+        _ => error.into(),
     }
 }
 
@@ -674,19 +660,5 @@ mod tests {
 
         assert_eq!(PassEnd::EndOfFetch.next_offset(10).ok(), Some(10));
         assert_eq!(PassEnd::Stopped(7).next_offset(10).ok(), Some(7));
-    }
-
-    #[test]
-    fn out_of_range_offset_is_reset_unless_user_asked_for_it_without_follow() {
-        let offset = OffsetPosition::At(Start::Offset(7));
-        assert_eq!(
-            offset_reset_policy(OffsetPosition::At(Start::Earliest), false),
-            OffsetResetPolicy::Earliest
-        );
-        assert_eq!(
-            offset_reset_policy(offset, true),
-            OffsetResetPolicy::Earliest
-        );
-        assert_eq!(offset_reset_policy(offset, false), OffsetResetPolicy::Fail);
     }
 }

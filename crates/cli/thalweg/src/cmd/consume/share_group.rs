@@ -1,7 +1,8 @@
 //! Consumes as a member of a share group. Each record is acknowledged once it is printed.
 
-use super::consume_loop::{flush_to_stdout, shutdown_signal, wait_if, wait_until_stdout_closed};
+use super::consume_loop::flush_to_stdout;
 use super::print::{RecordPrinter, key_and_value_bytes};
+use super::wait::{shutdown_signal, wait_if, wait_until_stdout_closed};
 use crate::cmd::consume::args::ConsumeArgs;
 use crate::cmd::consume::consume_loop::OUTPUT_BUFFER_BYTES;
 use crate::names;

@@ -153,10 +153,11 @@ async fn describe(admin: &Admin, id: &str, args: &ConsumerGroupsArgs) -> Result<
         ));
     };
 
+    let name = sanitize_for_terminal(id);
     match group.state.as_str() {
-        "Empty" => eprintln!("\nConsumer group '{id}' has no active members."),
+        "Empty" => eprintln!("\nConsumer group '{name}' has no active members."),
         "Stable" => {}
-        _ => eprintln!("\nWarning: Consumer group '{id}' is rebalancing."),
+        _ => eprintln!("\nWarning: Consumer group '{name}' is rebalancing."),
     }
 
     let describes_offsets = args.offsets || !(args.state || args.members);

@@ -2,6 +2,9 @@
 //!
 //! If the topic has a registered schema, input is encoded with it or rejected, because the topic's consumers could not
 //! read plain text. Only `--raw` and explicit bytes in JSON input bypass the schema.
+//!
+//! A schema ID in the input may come from another registry, where it stands for another schema. A topic that has a
+//! subject therefore accepts only the IDs of that subject.
 
 use super::source::{LookupError, RegistryArgs, SchemaSource};
 use super::{FIRST_MESSAGE, Field, SchemaId, decode_to_json, encode_json};
@@ -15,13 +18,14 @@ use schema_formats::registry::VersionSelector;
 use schema_formats::{Schema, SchemaType, ValidationError, wire_format};
 use serde_json::Value;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use types::ErrorCode;
 
-const RAW_COPY_HINT: &str =
-    "to copy records without their schemas, use `thalweg consume --raw --output json`";
+const OTHER_REGISTRY_HINT: &str =
+    "to copy records from another registry, first register their schema for the topic";
 const MISMATCH_HINT: &str = ". Send JSON that matches it, or pass --raw to bypass the schema";
 
 /// Options for encoding keys and values with a schema.
@@ -73,6 +77,15 @@ pub(crate) enum EncodeError {
         reason: ValidationError,
         hint: &'static str,
     },
+    #[error(
+        "the {field} has the schema ID {id}, which is not a version of subject {subject}, so consumers would misread \
+         it. Export the records without --raw, or pass --raw to send the bytes anyway"
+    )]
+    ForeignSchemaId {
+        field: &'static str,
+        id: i32,
+        subject: String,
+    },
     #[error(transparent)]
     Edited(EditedField),
     #[error("cannot encode the {field}: {reason}")]
@@ -85,17 +98,25 @@ pub(crate) enum EncodeError {
 /// The reason why JSON that `consume` has decoded cannot be turned back into bytes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
-    #[error("it was decoded, and --raw is given; {RAW_COPY_HINT}")]
+    #[error(
+        "it was decoded, and --raw is given; omit --raw here, or pass it to `thalweg consume` too"
+    )]
     NoRegistry,
-    #[error("{0}; {RAW_COPY_HINT}")]
+    #[error("{0}; {OTHER_REGISTRY_HINT}")]
     Lookup(Box<LookupError>),
-    #[error("schema {id}: {reason}")]
+    #[error("schema {id}: {reason}; {OTHER_REGISTRY_HINT}")]
     Mismatch {
         id: SchemaId,
         reason: ValidationError,
     },
     #[error(transparent)]
     Edited(EditedField),
+}
+
+impl From<LookupError> for RestoreError {
+    fn from(error: LookupError) -> RestoreError {
+        RestoreError::Lookup(Box::new(error))
+    }
 }
 
 /// The name of a field whose JSON no longer matches its stored bytes.
@@ -118,6 +139,8 @@ struct TopicSchema {
     schema: Arc<Schema>,
     /// Whether an option selected the schema. It then takes precedence over the schema IDs in JSON input.
     is_requested: bool,
+    /// Whether each schema ID that the input has had so far is a version of the subject.
+    checked_ids: BTreeMap<i32, bool>,
 }
 
 impl EncodeArgs {
@@ -205,6 +228,7 @@ async fn select_schema(
         id,
         schema,
         is_requested: requested.is_some(),
+        checked_ids: BTreeMap::from([(id, true)]),
     }))
 }
 
@@ -301,7 +325,10 @@ impl RecordEncoder {
 
         let encoded = match input {
             FieldInput::Null => return Ok(None),
-            FieldInput::Bytes(bytes) => bytes,
+            FieldInput::Bytes(bytes) => {
+                self.check_schema_id(field, &bytes, *header).await?;
+                bytes
+            }
             FieldInput::Json(json) => self.encode_for_topic(field, json, None, header)?,
             FieldInput::Decoded {
                 json,
@@ -324,10 +351,9 @@ impl RecordEncoder {
                 id: Some(id),
                 stored,
             } => {
-                let restored = self.restore(field, json, id, stored, *header).await;
-                if let SchemaId::Prefix(_) = id {
-                    *header = None;
-                }
+                let restored = self
+                    .restore_for_topic(field, json, id, stored, header)
+                    .await;
                 restored.map_err(|reason| EncodeError::Restore {
                     field: field.name(),
                     reason,
@@ -359,6 +385,87 @@ impl RecordEncoder {
         Ok(stored.unwrap_or_else(|| json::unquote(json).into_owned().into_bytes()))
     }
 
+    /// Rejects encoded `bytes` whose schema ID the topic does not accept.
+    async fn check_schema_id(
+        &mut self,
+        field: Field,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<(), EncodeError> {
+        let Some(SchemaId::Prefix(id)) = SchemaId::detect(bytes, header) else {
+            return Ok(());
+        };
+
+        let is_accepted = self
+            .accepts(field, id)
+            .await
+            .map_err(|reason| EncodeError::Restore {
+                field: field.name(),
+                reason,
+            })?;
+        match &self.schemas[field as usize] {
+            Some(schema) if !is_accepted => Err(EncodeError::ForeignSchemaId {
+                field: field.name(),
+                id,
+                subject: schema.subject.clone(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether `id` is a version of the topic's subject, or the topic has no subject.
+    async fn accepts(&mut self, field: Field, id: i32) -> Result<bool, RestoreError> {
+        let (Some(source), Some(schema)) = (&mut self.source, &mut self.schemas[field as usize])
+        else {
+            return Ok(true);
+        };
+        if let Some(is_version) = schema.checked_ids.get(&id) {
+            return Ok(*is_version);
+        }
+
+        let is_version = source.is_version_of(&schema.subject, id).await?;
+        schema.checked_ids.insert(id, is_version);
+        Ok(is_version)
+    }
+
+    /// Encodes JSON that `consume` decoded with the schema `id`. Uses that schema if the topic accepts it and the JSON
+    /// fits it, and otherwise the topic's latest schema. Clears the schema `header` unless it still applies.
+    async fn restore_for_topic(
+        &mut self,
+        field: Field,
+        json: &[u8],
+        id: SchemaId,
+        stored: Option<Vec<u8>>,
+        header: &mut Option<&[u8]>,
+    ) -> Result<Vec<u8>, RestoreError> {
+        // A GUID is derived from its schema, so it means the same in every registry.
+        let SchemaId::Prefix(exported_id) = id else {
+            return self.restore(field, json, id, stored, *header).await;
+        };
+        *header = None;
+
+        let latest_id = self.schemas[field as usize]
+            .as_ref()
+            .map(|schema| schema.id);
+        let Some(latest_id) = latest_id.filter(|latest_id| *latest_id != exported_id) else {
+            return self.restore(field, json, id, stored, None).await;
+        };
+
+        if self.accepts(field, exported_id).await?
+            && let Ok(restored) = self.restore(field, json, id, stored.clone(), None).await
+        {
+            return Ok(restored);
+        }
+
+        // The stored bytes may hold more than the JSON, such as unknown Protobuf fields, so only their ID is replaced.
+        let stored = stored.map(|stored| match wire_format::split_schema_id(&stored) {
+            Some((_, payload)) => wire_format::prefix_with_schema_id(latest_id, payload),
+            None => stored,
+        });
+        self.restore(field, json, SchemaId::Prefix(latest_id), stored, None)
+            .await
+    }
+
     /// Returns the bytes from which `consume` decoded `json`, or encodes `json` with the same schema.
     async fn restore(
         &mut self,
@@ -369,9 +476,7 @@ impl RecordEncoder {
         header: Option<&[u8]>,
     ) -> Result<Vec<u8>, RestoreError> {
         let source = self.source.as_mut().ok_or(RestoreError::NoRegistry)?;
-        let schema = find_schema(source, id)
-            .await
-            .map_err(|error| RestoreError::Lookup(Box::new(error)))?;
+        let schema = find_schema(source, id).await?;
 
         let Some(stored) = stored else {
             return encode_json(&schema, id, json, header)

@@ -11,6 +11,7 @@ use schema_formats::registry::{
 };
 use schema_formats::{Schema, SchemaType};
 use schema_registry::{RegistryClient, RegistryClientError, SchemaSnapshot};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -173,6 +174,29 @@ impl SchemaSource {
                 let stored = snapshot.state.find_version(subject, version, false).ok();
                 Ok(stored.map(|stored| stored.id))
             }
+        }
+    }
+
+    /// Returns whether a version of `subject`, even a deleted one, has the schema `id`.
+    pub(super) async fn is_version_of(
+        &mut self,
+        subject: &str,
+        id: i32,
+    ) -> Result<bool, LookupError> {
+        // The version may have been registered since the command started.
+        self.refresh().await.map_err(LookupError::RefreshFailed)?;
+
+        match &self.registry {
+            Registry::Http(registry) => {
+                let path = format!("/schemas/ids/{id}/subjects?deleted=true");
+                let found = registry.find(&path).await.map_err(LookupError::Registry)?;
+                let subjects = found.as_ref().and_then(Value::as_array);
+                Ok(subjects.is_some_and(|subjects| subjects.iter().any(|name| name == subject)))
+            }
+            Registry::Topic { snapshot, .. } => Ok(snapshot
+                .state
+                .versions(subject)
+                .any(|version| version.id == id)),
         }
     }
 
