@@ -8,7 +8,6 @@ mod parse;
 
 use crate::json::{self, PathStep};
 use decimal::DecimalLiteral;
-use memchr::memchr;
 use memchr::memmem::Finder;
 use regex::bytes::Regex;
 use std::borrow::Cow;
@@ -47,6 +46,10 @@ enum Expression {
     Any(Vec<Expression>),
     Not(Box<Expression>),
     Test(Operand, Predicate),
+    /// Tests the key as it is stored, and as a list shows it: without Kafka Connect's envelope and JSON's escapes.
+    DisplayedKey(Predicate),
+    /// Tests the name and value of each header.
+    AnyHeader(Predicate),
 }
 
 /// The part of a record that a predicate is evaluated on.
@@ -106,12 +109,24 @@ impl RecordFilter {
         ))
     }
 
-    /// Returns a filter that matches records with exactly this key.
+    /// Returns a filter that matches records with exactly this key, or with this payload in a key from Kafka Connect.
     pub fn with_key(key: &str) -> RecordFilter {
-        RecordFilter(Expression::Test(
-            Operand::Key(Vec::new()),
-            Predicate::Compare(CompareOp::Equal, Literal::new(key)),
-        ))
+        RecordFilter(Expression::DisplayedKey(Predicate::Compare(
+            CompareOp::Equal,
+            Literal::new(key),
+        )))
+    }
+
+    /// Returns a filter that matches records with `text` in the name or value of a header. `NAME=VALUE` also matches
+    /// the header with that name if it contains that value.
+    pub fn with_header(text: &str) -> RecordFilter {
+        let anywhere = Expression::AnyHeader(Predicate::contains(text));
+        let Some((name, value)) = text.split_once('=') else {
+            return RecordFilter(anywhere);
+        };
+
+        let named = Expression::Test(Operand::Header(name.to_owned()), Predicate::contains(value));
+        RecordFilter(Expression::Any(vec![named, anywhere]))
     }
 
     /// Returns a filter that matches records that all of `filters` match.
@@ -169,16 +184,29 @@ impl RecordField {
 #[derive(Debug)]
 pub struct SubstringPrefilter {
     finder: Finder<'static>,
-    /// Whether a matching record might contain the substring only in JSON-escaped form. If so, bytes that contain a
-    /// backslash cannot be ruled out.
-    may_be_escaped: bool,
+    /// The start of each JSON escape that could hide a part of the substring.
+    escape: Finder<'static>,
 }
 
 impl SubstringPrefilter {
+    fn new(substring: &[u8]) -> SubstringPrefilter {
+        let has_short_escape = |byte: &u8| b"\"\\/".contains(byte) || byte.is_ascii_control();
+        // The headers of batches often contain a backslash by chance, but rarely the two bytes `\u`.
+        let escape = if substring.iter().any(has_short_escape) {
+            r"\"
+        } else {
+            r"\u"
+        };
+
+        SubstringPrefilter {
+            finder: Finder::new(substring).into_owned(),
+            escape: Finder::new(escape),
+        }
+    }
+
     /// Returns whether no record in `bytes` can match.
     pub fn rules_out(&self, bytes: &[u8]) -> bool {
-        let might_hide_substring = self.may_be_escaped && memchr(b'\\', bytes).is_some();
-        !might_hide_substring && self.finder.find(bytes).is_none()
+        self.finder.find(bytes).is_none() && self.escape.find(bytes).is_none()
     }
 }
 
@@ -189,6 +217,11 @@ impl Expression {
             Expression::Any(terms) => terms.iter().any(|term| term.evaluate(record)),
             Expression::Not(inner) => !inner.evaluate(record),
             Expression::Test(operand, test) => operand.matches(record, test),
+            Expression::DisplayedKey(test) => record
+                .key
+                .as_deref()
+                .is_some_and(|key| matches_displayed_key(key, test)),
+            Expression::AnyHeader(test) => matches_any_header(&(record.headers)(), test),
         }
     }
 
@@ -201,9 +234,9 @@ impl Expression {
             {
                 test.prefilter()
             }
-            Expression::Test(Operand::Header(_) | Operand::KeyValueOrHeaders, test) => {
-                test.prefilter()
-            }
+            Expression::Test(Operand::Header(_) | Operand::KeyValueOrHeaders, test)
+            | Expression::DisplayedKey(test)
+            | Expression::AnyHeader(test) => test.prefilter(),
             Expression::Test(..) => None,
         }
     }
@@ -239,15 +272,39 @@ fn matches_header(headers: &Headers, name: &str, test: &Predicate) -> bool {
 
 /// Returns whether the key, the value, or the name or value of any header satisfies `test`.
 fn matches_anywhere(record: &DecodedRecord<'_>, test: &Predicate) -> bool {
-    let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| test.matches(bytes));
-    if passes(record.key.as_deref()) || passes(record.value.as_deref()) {
-        return true;
-    }
+    let passes = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| matches_text(bytes, test));
 
-    let headers = (record.headers)();
-    headers
-        .iter()
-        .any(|(name, value)| test.matches(name.as_bytes()) || passes(value.as_deref()))
+    passes(record.key.as_deref())
+        || passes(record.value.as_deref())
+        || matches_any_header(&(record.headers)(), test)
+}
+
+fn matches_any_header(headers: &Headers, test: &Predicate) -> bool {
+    headers.iter().any(|(name, value)| {
+        test.matches(name.as_bytes())
+            || value
+                .as_deref()
+                .is_some_and(|value| matches_text(value, test))
+    })
+}
+
+fn matches_displayed_key(key: &[u8], test: &Predicate) -> bool {
+    let passes = |bytes| matches_at_path(Some(bytes), &[], test) || matches_text(bytes, test);
+    passes(key) || json::connect_payload(key).is_some_and(passes)
+}
+
+/// Returns whether `bytes` satisfy `test`. JSON is also searched with its strings unescaped, because many serializers
+/// escape all characters outside ASCII.
+fn matches_text(bytes: &[u8], test: &Predicate) -> bool {
+    let searches = match test {
+        Predicate::Contains(_)
+        | Predicate::Matches(_)
+        | Predicate::Compare(CompareOp::Equal, _) => true,
+        Predicate::IsNull | Predicate::Compare(..) => false,
+    };
+
+    test.matches(bytes)
+        || (searches && json::unescape_strings(bytes).is_some_and(|text| test.matches(&text)))
 }
 
 /// Returns whether any JSON value at `path` satisfies `test`. An empty path tests the bytes as a whole.
@@ -260,7 +317,7 @@ fn matches_at_path(bytes: Option<&[u8]>, path: &[PathStep], test: &Predicate) ->
         return match test {
             // Convert the bytes to text first, so that an integer in binary encoding is compared by its numeric value.
             Predicate::Compare(..) => test.matches(to_plain_text(bytes).as_bytes()),
-            _ => test.matches(bytes),
+            _ => matches_text(bytes, test),
         };
     }
 
@@ -324,19 +381,13 @@ impl Predicate {
     /// Returns a substring that a key, value or header must contain to satisfy this predicate, if there is one.
     fn prefilter(&self) -> Option<SubstringPrefilter> {
         match self {
-            Predicate::Contains(finder) => Some(SubstringPrefilter {
-                finder: (**finder).clone(),
-                may_be_escaped: false,
-            }),
+            Predicate::Contains(finder) => Some(SubstringPrefilter::new(finder.needle())),
             // A comparison with a number cannot be reduced to a substring search, because the same number can be
             // written in several ways or stored in binary.
             Predicate::Compare(CompareOp::Equal, with)
                 if !with.text.is_empty() && !with.is_number =>
             {
-                Some(SubstringPrefilter {
-                    finder: Finder::new(&with.text).into_owned(),
-                    may_be_escaped: true,
-                })
+                Some(SubstringPrefilter::new(with.text.as_bytes()))
             }
             Predicate::IsNull | Predicate::Compare(..) | Predicate::Matches(_) => None,
         }
@@ -415,5 +466,7 @@ impl CompareOp {
     }
 }
 
+#[cfg(test)]
+mod search_tests;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 //! Numbers are returned as text, so they lose no precision. The search does not allocate, however large the input is.
 //! The text need not be validated first, because the scan stops at the first syntax error.
 
-use memchr::memchr2;
+use memchr::{memchr, memchr2};
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -126,6 +126,30 @@ pub fn unquote(value: &[u8]) -> Cow<'_, str> {
             .map_or_else(|_| String::from_utf8_lossy(value), Cow::Owned),
         _ => String::from_utf8_lossy(value),
     }
+}
+
+/// Replaces the escapes in the strings of JSON text with their characters. The result is for searching, and may not be
+/// JSON. Returns `None` if there are no escapes, or the text does not start like JSON.
+pub(crate) fn unescape_strings(json: &[u8]) -> Option<Vec<u8>> {
+    let mut cursor = Cursor::new(json);
+    if !matches!(cursor.peek()?, b'{' | b'[' | b'"') || !json.contains(&b'\\') {
+        return None;
+    }
+
+    let mut text = Vec::with_capacity(json.len());
+    cursor.position = 0;
+    while let Some(length) = memchr(b'"', &json[cursor.position..]) {
+        let start = cursor.position + length;
+        text.extend_from_slice(&json[cursor.position..=start]);
+
+        cursor.position = start;
+        cursor.consume_string()?;
+        text.extend_from_slice(unquote(&json[start..cursor.position]).as_bytes());
+        text.push(b'"');
+    }
+
+    text.extend_from_slice(&json[cursor.position..]);
+    Some(text)
 }
 
 /// Calls `visit` with each value at `path`, at most `depth` levels down. Returns `None` if it had to stop early.
