@@ -15,8 +15,8 @@ use crate::schemas::SchemaRequest;
 use crate::session::{SESSION_COOKIE, set_cookie_header};
 use crate::{
     ConsoleService, audit, cluster, configs, data_loss, group_list, groups, login, mirrors,
-    offset_reset, overview, permissions, produce, reassignments, records, search, sql,
-    topic_details, topic_list, topics, transactions,
+    offset_reset, overview, permissions, produce, reassignments, records, redrive, search, sql,
+    topic_details, topic_list, topics, transactions, trim,
 };
 use auth::{Credentials, Secret};
 use axum::handler::Handler;
@@ -131,12 +131,12 @@ fn read_only_routes() -> DocumentedRouter {
         .route(group_list::list_groups, get_endpoint("/api/group-list", "Shows one page of the filtered and sorted groups, with members and lag").with_query_params(LIST_PARAMS))
         .route(topic_details::get_topic, get_endpoint("/api/topics/{topic}", "Shows a topic with its partitions"))
         .route(topic_details::get_consumers, get_endpoint("/api/topics/{topic}/consumers", "Lists the groups that consume a topic, with their lag in it"))
-        .route(data_loss::estimate, get_endpoint("/api/topics/{topic}/effect", "Estimates the records that a change deletes, and lists the groups that have not read them").with_query_params(&["retention_ms:integer", "retention_bytes:integer", "compact:boolean", "remote:boolean", "all:boolean"]))
+        .route(data_loss::estimate, get_endpoint("/api/topics/{topic}/effect", "Estimates the records that a change deletes, and lists the groups that have not read them").with_query_params(&["retention_ms:integer", "retention_bytes:integer", "compact:boolean", "remote:boolean", "all:boolean", "before:integer", "before_offset:integer", "partition:integer"]))
         .route(topic_details::get_tiers, get_endpoint("/api/topics/{topic}/tiers", "Shows each partition's local and remote offsets and sizes"))
         .route(configs::get_topic_configs, get_endpoint("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"))
-        .route(search::handle_search, lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").with_query_params(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean", "column"]))
+        .route(search::handle_search, lines_endpoint("/api/topics/{topic}/records", "Searches records, newest first, or tails the topic").with_query_params(&["text", "key", "header", "where", "find", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean", "column"]))
         .route(records::get_record, get_endpoint("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"))
-        .route(search::download, lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").with_query_params(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]))
+        .route(search::download, lines_endpoint("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").with_query_params(&["as", "text", "key", "header", "where", "find", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]))
         .route(SchemaRequest::list_subjects, get_endpoint("/api/schemas", "Lists subjects with their latest version, compatibility level and topics"))
         .route(produce::describe_topic_schemas, get_endpoint("/api/schemas/topics/{topic}", "Shows the schemas that encode a topic's new keys and values, with samples"))
         .route(SchemaRequest::describe_subject, get_endpoint("/api/schemas/subjects/{subject}", "Shows a subject: versions, references, topics, and the text of one version").with_query_params(&["version:integer"]))
@@ -175,7 +175,8 @@ fn change_routes() -> DocumentedRouter {
         .route(topic_details::add_partitions, post_endpoint("/api/topics/{topic}/partitions", "Raises the partition count to `count`, or only checks it with `validate_only`"))
         .route(configs::set_topic_configs, post_endpoint("/api/topics/{topic}/configs", "Sets configs by name; null resets a config to its default"))
         .route(produce::produce_record, post_endpoint("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the existing record identified by `like`"))
-        .route(produce::redrive_dead_letters, post_endpoint("/api/topics/{topic}/redrive", "Sends dead-letter records back to their source topics, or previews their destinations"))
+        .route(redrive::redrive_dead_letters, post_endpoint("/api/topics/{topic}/redrive", "Sends dead-letter `records` back to their source topics with `execute`, or previews their destinations"))
+        .route(trim::trim_topic, post_endpoint("/api/topics/{topic}/trim", "Deletes the records that precede the positions in `before`, which an estimate of the effect lists"))
         .route(SchemaRequest::set_compatibility, post_endpoint("/api/schemas/compatibility", "Sets the global `compatibility` level"))
         .route(SchemaRequest::delete_subject, Endpoint::new("DELETE", "/api/schemas/subjects/{subject}", "Soft-deletes a subject; with `permanent`, removes a soft-deleted one").with_query_params(&["permanent:boolean"]))
         .route(SchemaRequest::set_compatibility, post_endpoint("/api/schemas/subjects/{subject}/compatibility", "Sets a subject's `compatibility` level; null deletes the subject's settings"))

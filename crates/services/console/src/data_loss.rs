@@ -5,7 +5,7 @@
 
 use crate::caller::Caller;
 use crate::query::Query;
-use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
+use crate::response::{HandlerResult, HttpError, JsonInteger, Section, ok_json_response};
 use crate::timestamps::EARLIEST_LOCAL_TIMESTAMP;
 use crate::topic_details::{offsets_at, replica_sizes};
 use crate::{
@@ -43,6 +43,17 @@ struct Estimate {
     compaction: Option<Section<CompactionEstimate>>,
     groups: Vec<AffectedGroup>,
     unchecked_groups: usize,
+    topic_id: String,
+    /// The partitions that lose records.
+    partitions: Vec<PartitionEstimate>,
+}
+
+#[derive(Serialize)]
+struct PartitionEstimate {
+    partition: i32,
+    start: JsonInteger,
+    new_start: JsonInteger,
+    end: JsonInteger,
 }
 
 /// Counts of sampled records.
@@ -97,13 +108,26 @@ impl PartitionLog {
 }
 
 /// Estimates the effect of the query's `retention_ms` and `retention_bytes`, of deleting the `remote` records, or of
-/// deleting `all` records. With `compact`, also samples the keys of the topic.
+/// deleting `all` records or those `before` a time or `before_offset`. `partition` limits the estimate to that
+/// partition. With `compact`, also samples the keys of the topic.
 pub(crate) async fn estimate(
     Caller { ctx, .. }: Caller,
     Path(name): Path<String>,
     query: Query,
 ) -> HandlerResult {
-    let topic = ctx.admin.describe_topic(&name).await?;
+    let mut topic = ctx.admin.describe_topic(&name).await?;
+    if let Some(requested) = query.get_parsed::<i32>("partition")? {
+        topic
+            .partitions
+            .retain(|metadata| metadata.partition == requested);
+        if topic.partitions.is_empty() {
+            return Err(HttpError::new(
+                404,
+                format!("{name} has no partition {requested}"),
+            ));
+        }
+    }
+
     let mut logs = partition_logs(&ctx, &topic, query.is_set("remote")).await?;
     apply_change(&ctx, &topic, &query, &mut logs).await?;
 
@@ -129,7 +153,21 @@ pub(crate) async fn estimate(
         compaction,
         groups,
         unchecked_groups,
+        topic_id: topic.id.to_string(),
+        partitions: shortened_partitions(&logs),
     }))
+}
+
+fn shortened_partitions(logs: &BTreeMap<i32, PartitionLog>) -> Vec<PartitionEstimate> {
+    let shortened = logs.iter().filter(|(_, log)| log.new_start > log.start);
+    shortened
+        .map(|(partition, log)| PartitionEstimate {
+            partition: *partition,
+            start: JsonInteger(log.start),
+            new_start: JsonInteger(log.new_start),
+            end: JsonInteger(log.end),
+        })
+        .collect()
 }
 
 /// Advances the new start offset of each log past the records that the change in `query` deletes.
@@ -139,17 +177,22 @@ async fn apply_change(
     query: &Query,
     logs: &mut BTreeMap<i32, PartitionLog>,
 ) -> Result<(), HttpError> {
-    if let Some(retention_ms) = query.get_parsed::<u64>("retention_ms")? {
-        let cutoff_ms = timestamps::now_ms()
-            .saturating_sub_unsigned(retention_ms)
-            .max(0);
-        for (partition, offset) in offsets_at(ctx, topic, cutoff_ms).await? {
+    let retention_ms = query.get_parsed::<u64>("retention_ms")?;
+    let expired_before_ms =
+        retention_ms.map(|millis| timestamps::now_ms().saturating_sub_unsigned(millis));
+    if let Some(cutoff_ms) = expired_before_ms.max(query.get_parsed("before")?) {
+        // Negative timestamps have special meanings, such as the end of the log.
+        for (partition, offset) in offsets_at(ctx, topic, cutoff_ms.max(0)).await? {
             if let Some(log) = logs.get_mut(&partition) {
                 // The offset is -1 if every record is older than the cutoff.
                 let first_retained = if offset < 0 { log.end } else { offset };
                 log.delete_before(first_retained);
             }
         }
+    }
+
+    if let Some(offset) = query.get_parsed("before_offset")? {
+        delete_before_offset(logs, offset)?;
     }
 
     let retention_bytes = query.get_parsed::<u64>("retention_bytes")?;
@@ -165,6 +208,24 @@ async fn apply_change(
         }
     }
 
+    Ok(())
+}
+
+/// Rejects an offset beyond the end of a log. It was probably meant for another one, and would delete all records.
+fn delete_before_offset(
+    logs: &mut BTreeMap<i32, PartitionLog>,
+    offset: i64,
+) -> Result<(), HttpError> {
+    for (partition, log) in logs {
+        if offset > log.end {
+            let message = format!(
+                "offset {offset} is beyond the end of partition {partition}, which is {}",
+                log.end
+            );
+            return Err(HttpError::bad_request(message));
+        }
+        log.delete_before(offset);
+    }
     Ok(())
 }
 

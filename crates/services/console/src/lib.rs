@@ -33,6 +33,8 @@ mod produce;
 mod query;
 mod reassignments;
 mod records;
+mod redrive;
+mod redrive_history;
 mod render;
 mod response;
 mod scan;
@@ -49,6 +51,7 @@ mod topic_details;
 mod topic_list;
 mod topics;
 mod transactions;
+mod trim;
 mod user_context;
 
 use axum::http::HeaderValue;

@@ -3,6 +3,7 @@
 use crate::caller::Caller;
 use crate::dead_letters::DeadLetterOrigin;
 use crate::editable_json::EditableJson;
+use crate::json_fields::as_i32;
 use crate::render::{
     DecodedField, FieldView, MAX_FULL_VIEW_BYTES, RecordRenderer, header, payload_label,
 };
@@ -15,6 +16,7 @@ use record::RecordView;
 use record_filter::filter::Headers;
 use schema_formats::wire_format;
 use serde::Serialize;
+use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -104,6 +106,14 @@ pub(crate) fn parse_position(
         partition.parse().map_err(|_| invalid())?,
         offset.parse().map_err(|_| invalid())?,
     ))
+}
+
+/// Parses the fields `partition` and `offset` of a JSON object. The offset may be a string, as in responses.
+pub(crate) fn parse_json_position(object: &Value) -> Option<PartitionAndOffset> {
+    let partition = as_i32(&object["partition"])?;
+    let offset = &object["offset"];
+    let offset = offset.as_i64().or_else(|| offset.as_str()?.parse().ok())?;
+    Some((partition, offset))
 }
 
 /// Reads the records at the given positions. Deleted or nonexistent records are omitted.

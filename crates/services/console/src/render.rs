@@ -3,6 +3,7 @@
 
 use crate::dead_letters;
 use crate::masking::TopicMasks;
+use crate::redrive_history::DeadLetterId;
 use crate::response::{HttpError, JsonInteger};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -80,6 +81,18 @@ pub(crate) struct RecordRow {
     /// The text of each requested column, or `None` where the record lacks the field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     columns: Vec<Option<String>>,
+}
+
+impl RecordRow {
+    /// Returns the ID of this record of `topic`, if it is a dead letter.
+    pub(crate) fn dead_letter_id(&self, topic: &str) -> Option<DeadLetterId> {
+        self.is_dead_letter.then(|| DeadLetterId {
+            topic: topic.to_owned(),
+            partition: self.partition,
+            offset: self.offset.0,
+            timestamp: self.timestamp.0,
+        })
+    }
 }
 
 impl<'a> DecodedField<'a> {

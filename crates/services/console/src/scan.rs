@@ -44,6 +44,11 @@ impl PartitionScan {
         Some(window)
     }
 
+    /// Leaves out the offsets before `offset`.
+    pub(crate) fn skip_before(&mut self, offset: i64) {
+        self.remaining.start = self.remaining.start.max(offset);
+    }
+
     /// Records that the offset range `window` contained `bytes` bytes, and resizes the next range so that it contains
     /// closer to `WINDOW_BYTES` bytes.
     pub(crate) fn has_read(&mut self, window: &Range<i64>, bytes: u64) {
@@ -82,13 +87,10 @@ impl NewestMatches {
         evicted != Some(new_match)
     }
 
-    /// Returns whether records older than `timestamp` could still be among the newest matches.
-    pub(crate) fn accepts_older_than(&self, timestamp: i64) -> bool {
-        self.matches.len() < self.limit
-            || self
-                .matches
-                .first()
-                .is_some_and(|(oldest, ..)| timestamp > *oldest)
+    /// Returns the timestamp that a further match must reach, or `None` while there is room for any match.
+    pub(crate) fn min_timestamp(&self) -> Option<i64> {
+        let (oldest, ..) = self.matches.first()?;
+        (self.matches.len() >= self.limit).then_some(*oldest)
     }
 }
 
@@ -126,16 +128,12 @@ mod tests {
     #[test]
     fn newest_matches_across_partitions_are_kept() {
         let mut newest = NewestMatches::new(2);
-        assert!(newest.try_insert(10, 0, 0) && newest.accepts_older_than(1));
-        assert!(newest.try_insert(20, 1, 0) && !newest.accepts_older_than(10));
+        assert!(newest.try_insert(10, 0, 0) && newest.min_timestamp().is_none());
+        assert!(newest.try_insert(20, 1, 0) && newest.min_timestamp() == Some(10));
         assert!(
             !newest.try_insert(5, 2, 0),
             "a match older than both others should be rejected"
         );
-        assert!(
-            newest.try_insert(15, 2, 1)
-                && newest.accepts_older_than(16)
-                && !newest.accepts_older_than(15)
-        );
+        assert!(newest.try_insert(15, 2, 1) && newest.min_timestamp() == Some(15));
     }
 }

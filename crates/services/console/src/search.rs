@@ -6,31 +6,30 @@
 
 mod criteria;
 mod download;
+mod tail;
 
 use crate::caller::Caller;
 use crate::query::Query;
+use crate::redrive_history::RedriveHistory;
 use crate::render::{RecordRenderer, RecordRow};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE, to_json_line};
 use crate::scan::{NewestMatches, PartitionScan};
 use crate::{ConsoleService, UserContext};
 use axum::extract::Path;
-use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
-use criteria::SearchCriteria;
+use client::{Client, Consumer, ConsumerOptions, PartitionRecords, Start};
+use criteria::{SearchCriteria, SearchRange};
 pub(crate) use download::download;
 use http_server::{Body, BodySender, Response};
 use record::{Batches, Codec};
 use record_filter::filter::SubstringPrefilter;
 use serde::Serialize;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
-use tokio::time::{Duration, Instant, timeout};
+use tokio::time::{Duration, Instant};
 
 /// Interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum time between writes to the client. Periodic writes are needed because a disconnected client is detected only
-/// when a write fails.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// A search fails after this time without receiving any records.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -42,12 +41,28 @@ const FETCH_BYTES: i32 = 512 << 10;
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum SearchLine<'a> {
-    Record(&'a RecordRow),
+    Record(ListedRecord<'a>),
     Progress(ProgressReport),
     /// The number of partitions that are being tailed.
     Following(usize),
     ErrorMessage(&'a str),
     End(ProgressReport),
+}
+
+#[derive(Serialize)]
+struct ListedRecord<'a> {
+    #[serde(flatten)]
+    row: &'a RecordRow,
+    is_redriven: bool,
+}
+
+impl<'a> SearchLine<'a> {
+    fn for_record(row: &'a RecordRow, topic: &str, redrives: &RedriveHistory) -> SearchLine<'a> {
+        let is_redriven = row
+            .dead_letter_id(topic)
+            .is_some_and(|id| redrives.times_redriven(&id) > 0);
+        SearchLine::Record(ListedRecord { row, is_redriven })
+    }
 }
 
 #[derive(Serialize)]
@@ -126,7 +141,7 @@ pub(crate) async fn handle_search(
     let (lines, body) = Body::streamed();
     fair_share::spawn(ctx.user.account(), async move {
         let result = if criteria.is_tailing {
-            tail(&service, &ctx, &topic, &criteria, &partitions, &lines).await
+            tail::tail(&service, &ctx, &topic, &criteria, &partitions, &lines).await
         } else {
             search(&service, &ctx, &topic, &criteria, ranges, &lines).await
         };
@@ -174,6 +189,8 @@ async fn send_line(lines: &BodySender, line: SearchLine<'_>) -> Result<(), Searc
 
 /// A running search.
 struct Search<'a> {
+    client: &'a Client,
+    redrives: &'a RedriveHistory,
     topic: &'a str,
     criteria: &'a SearchCriteria,
     prefilter: Option<SubstringPrefilter>,
@@ -194,7 +211,7 @@ async fn search(
     ctx: &UserContext,
     topic: &str,
     criteria: &SearchCriteria,
-    ranges: Vec<(i32, Range<i64>)>,
+    ranges: Vec<SearchRange>,
     output: &BodySender,
 ) -> Result<(), SearchAbortReason> {
     // Only existing records are fetched, so the broker need not wait for more.
@@ -209,10 +226,13 @@ async fn search(
     let renderer = RecordRenderer::new(masks, &service.reader, &ctx.user);
     let total_offsets = ranges
         .iter()
-        .map(|(_, range)| range.end - range.start)
+        .map(SearchRange::all)
+        .map(|offsets| offsets.end - offsets.start)
         .sum();
 
     let mut search = Search {
+        client: &ctx.client,
+        redrives: &service.redrives,
         topic,
         criteria,
         prefilter: criteria.prefilter(&renderer, service.has_schemas.load(Ordering::Relaxed)),
@@ -229,14 +249,20 @@ async fn search(
     // key hash.
     let key_partition = criteria.partition_for_key(ranges.len());
     let (first, others): (Vec<_>, Vec<_>) = ranges
-        .into_iter()
+        .iter()
+        .map(|range| (range.partition, range.on_time.clone()))
         .partition(|(partition, _)| Some(*partition) == key_partition);
     search.scan_partitions(first).await?;
     search.scan_partitions(others).await?;
+    search.send_buffered_results().await?;
 
-    for record in search.buffered_results.values().rev() {
-        send_line(output, SearchLine::Record(record)).await?;
-    }
+    // The search for late records can take much longer, so the user gets the other results first.
+    let late = ranges
+        .into_iter()
+        .map(|range| (range.partition, range.late));
+    search.scan_partitions(late.collect()).await?;
+    search.send_buffered_results().await?;
+
     send_line(output, SearchLine::End(search.progress.report())).await
 }
 
@@ -355,9 +381,24 @@ impl Search<'_> {
         }
 
         for (_, record) in matches.iter().rev() {
-            send_line(self.output, SearchLine::Record(record)).await?;
+            self.send_record(record).await?;
         }
         Ok(())
+    }
+
+    async fn send_buffered_results(&mut self) -> Result<(), SearchAbortReason> {
+        for record in std::mem::take(&mut self.buffered_results).values().rev() {
+            self.send_record(record).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_record(&mut self, row: &RecordRow) -> Result<(), SearchAbortReason> {
+        send_line(
+            self.output,
+            SearchLine::for_record(row, self.topic, self.redrives),
+        )
+        .await
     }
 
     /// Moves a partition to its next window if `next_offset` has reached the end of the current one. Stops fetching the
@@ -375,7 +416,28 @@ impl Search<'_> {
         }
 
         self.progress.read += state.window.end - state.window.start;
-        match state.next_window_start(&self.newest_matches) {
+
+        // Once the page is full and the scan has passed its oldest record, earlier offsets are unlikely to matter.
+        if let Some(min_timestamp) = self.newest_matches.min_timestamp()
+            && state.earliest_timestamp <= min_timestamp
+        {
+            let first_candidate = if self.criteria.is_browsing() {
+                state.window.start
+            } else {
+                // The scan may only have seen one late record, so ask the broker where newer ones start.
+                let isolation = self.criteria.isolation;
+                let found =
+                    self.client
+                        .list_offset(self.topic, partition, min_timestamp.max(0), isolation);
+                match found.await? {
+                    (..0, _) => state.window.start,
+                    (offset, _) => offset,
+                }
+            };
+            state.scan.skip_before(first_candidate);
+        }
+
+        match state.next_window_start() {
             Some(start) => {
                 self.consumer
                     .assign(self.topic, partition, Start::Offset(start))
@@ -447,104 +509,11 @@ impl PartitionSearchState {
 
     /// Advances to the next, older range of offsets and returns its first offset. Returns `None` if the partition can
     /// yield no more results.
-    fn next_window_start(&mut self, newest: &NewestMatches) -> Option<i64> {
+    fn next_window_start(&mut self) -> Option<i64> {
         self.scan.has_read(&self.window, self.bytes);
-        if !newest.accepts_older_than(self.earliest_timestamp) {
-            return None;
-        }
 
         self.window = self.scan.next_window()?;
         self.bytes = 0;
         Some(self.window.start)
     }
-}
-
-/// Streams new records as they are produced, until the client disconnects.
-async fn tail(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    topic: &str,
-    criteria: &SearchCriteria,
-    partitions: &[i32],
-    lines: &BodySender,
-) -> Result<(), SearchAbortReason> {
-    let mut renderer = RecordRenderer::new(
-        service.settings.masks.for_topic(topic),
-        &service.reader,
-        &ctx.user,
-    );
-
-    let options = ConsumerOptions {
-        isolation: criteria.isolation,
-        offset_reset: client::OffsetResetPolicy::Latest,
-        ..ConsumerOptions::default()
-    };
-    let mut consumer = Consumer::new(ctx.client.clone(), options);
-    for partition in partitions {
-        consumer.assign(topic, *partition, Start::Latest).await?;
-    }
-    send_line(lines, SearchLine::Following(partitions.len())).await?;
-
-    loop {
-        let Ok(polled) = timeout(KEEPALIVE_INTERVAL, consumer.poll()).await else {
-            send_keepalive(ctx, topic, partitions.len(), lines).await?;
-            continue;
-        };
-
-        for records in polled? {
-            renderer.authorize_schemas(&records).await?;
-
-            let (rows, lacks_schema) = newest_matching_rows(&records, &renderer, criteria)?;
-            if lacks_schema {
-                // A record references a schema that is not loaded, so reload the schemas. They are used starting with
-                // the next fetch.
-                service.refresh_schemas().await;
-            }
-
-            for row in &rows {
-                send_line(lines, SearchLine::Record(row)).await?;
-            }
-        }
-    }
-}
-
-/// Tells the client of a tail that has had no records for a while whether the topic is idle or the brokers are
-/// unreachable.
-async fn send_keepalive(
-    ctx: &UserContext,
-    topic: &str,
-    partition_count: usize,
-    lines: &BodySender,
-) -> Result<(), SearchAbortReason> {
-    match ctx.admin.describe_topic(topic).await {
-        Ok(_) => send_line(lines, SearchLine::Following(partition_count)).await,
-        Err(error) => send_line(lines, SearchLine::ErrorMessage(&error.to_string())).await,
-    }
-}
-
-/// Returns the last matching records of one fetch, and whether any record references a schema that is not loaded.
-fn newest_matching_rows(
-    records: &PartitionRecords,
-    renderer: &RecordRenderer<'_>,
-    criteria: &SearchCriteria,
-) -> Result<(VecDeque<RecordRow>, bool), client::Error> {
-    let mut rows = VecDeque::new();
-    let mut lacks_schema = false;
-
-    records.for_each(&mut |record| {
-        if renderer.lacks_schema(record) {
-            lacks_schema = true;
-        }
-        if criteria.matches(renderer, records.partition, record) {
-            rows.push_back(renderer.to_list_row(records.partition, record, &criteria.columns));
-        }
-
-        // Send only the newest matches from each fetch, because a user cannot read thousands of records per second.
-        if rows.len() > criteria.limit {
-            rows.pop_front();
-        }
-        ControlFlow::Continue(())
-    })?;
-
-    Ok((rows, lacks_schema))
 }

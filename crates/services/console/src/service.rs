@@ -1,5 +1,6 @@
 //! The state that all users of one cluster share: sessions, the console's own client, and the schemas.
 
+use crate::redrive_history::RedriveHistory;
 use crate::response::HttpError;
 use crate::session::Sessions;
 use crate::settings::{Cluster, Settings};
@@ -48,6 +49,7 @@ pub(crate) struct ConsoleService {
     schemas_read: Mutex<Option<Instant>>,
     /// Whether any schemas have been loaded. If not, no record can be decoded with a schema.
     pub(crate) has_schemas: AtomicBool,
+    pub(crate) redrives: RedriveHistory,
     pub(crate) settings: Settings,
 }
 
@@ -86,6 +88,7 @@ pub(crate) fn start_service(
         schemas: SchemaAccess::default(),
         schemas_read: Mutex::default(),
         has_schemas: AtomicBool::new(false),
+        redrives: RedriveHistory::default(),
         settings,
     })
 }

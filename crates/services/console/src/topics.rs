@@ -9,6 +9,7 @@ use client::{NewTopic, TopicMetadata};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
+use user_input::config_value::convert_config_value;
 
 /// The fields of a [`TopicRow`].
 const COLUMNS: [&str; 6] = [
@@ -136,7 +137,12 @@ fn parse_configs(configs: &Value) -> Result<BTreeMap<String, String>, HttpError>
             let message = format!("the value of config `{name}` must be a string, not {value}");
             return Err(HttpError::bad_request(message));
         };
-        parsed.insert(name.clone(), text.clone());
+
+        let invalid = |error| HttpError::bad_request(format!("{name}: {error}"));
+        parsed.insert(
+            name.clone(),
+            convert_config_value(name, text).map_err(invalid)?,
+        );
     }
     Ok(parsed)
 }

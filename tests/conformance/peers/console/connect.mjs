@@ -158,6 +158,33 @@ async function pauseResumeAndDelete() {
   ensure((await worker("/connectors/orders-import")).status === 404, "the connector still exists");
 }
 
+/** Connect writes a dead letter for a value that is not JSON, and the console restores the record from it. */
+async function redrive() {
+  const api = async (path, data) => {
+    const options = { method: data ? "POST" : "GET", headers: CHANGE, data };
+    return (await context.request.fetch(`${base}/api/topics${path}`, options)).text();
+  };
+  const config = {
+    "connector.class": "FileStreamSink", topics: "invoices", file: "invoices.txt",
+    "value.converter": "org.apache.kafka.connect.json.JsonConverter", "errors.tolerance": "all",
+    "errors.deadletterqueue.topic.name": "invoices-dlq", "errors.deadletterqueue.topic.replication.factor": "1",
+    "errors.deadletterqueue.context.headers.enable": "true",
+  };
+  await api("", { name: "invoices", partitions: 3 });
+  const headers = [{ name: "trace", value: { text: "7" } }];
+  await api("/invoices/records", { partition: 2, key: { text: "a" }, value: { text: "not JSON" }, headers });
+  await eventually("the sink is created",
+    async () => (await worker("/connectors", "POST", { name: "invoices", config })).status === 201);
+  await eventually("there is a dead letter", async () => (await api("/invoices-dlq/download")).includes("not JSON"));
+
+  await page.goto(`${base}/topics/invoices-dlq?open=0:0`);
+  await waitForText("Dead-lettered by Kafka Connect");
+  await confirm("Redrive", "Redrive", "1 record redriven");
+
+  const [original, redriven] = (await api("/invoices/download")).trim().split("\n");
+  ensure(redriven === original.replace('"offset":0', '"offset":1'), `${original} was redriven as ${redriven}`);
+}
+
 async function unreachableWorker() {
   allowFailedRequests();
   console.log("stop the worker");
@@ -165,4 +192,5 @@ async function unreachableWorker() {
   await waitForText("cannot reach Kafka Connect");
 }
 
-await run(create, list, lineage, restrictedConsoles, permissions, restarts, edit, pauseResumeAndDelete, unreachableWorker);
+await run(create, list, lineage, restrictedConsoles, permissions, restarts, edit, pauseResumeAndDelete, redrive,
+  unreachableWorker);

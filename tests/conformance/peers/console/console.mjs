@@ -6,6 +6,7 @@
 // stale data.
 
 import { DEADLINE, allowFailedRequests, check, context, ensure, page, run, waitForText } from "./browser.mjs";
+import { RECORD_PARTS } from "./records.mjs";
 
 const [base, readOnly, secured, threeNodes, issuer] = process.argv.slice(2);
 
@@ -28,7 +29,7 @@ async function pages() {
   await page.getByText("1 topic", { exact: true }).waitFor();
   await waitForText("pricing");
   await page.getByRole("link", { name: "rides" }).click();
-  await waitForText(/^50 records, newest first/);
+  await waitForText(/^50 records, newest first; there may be more/);
   await check("topic");
 }
 
@@ -56,6 +57,8 @@ async function records() {
   await page.getByRole("button", { name: "Redrive 4 dead letters" }).click();
   await waitForText("orders, partition 0", "dialog");
   await check("the redrive dialog");
+  // The Spring record is older than the retention, so the dialog has suggested new timestamps.
+  await page.getByLabel("Use the current time").uncheck();
   await page.getByRole("button", { name: "Redrive", exact: true }).click();
   await waitForText("4 records redriven", ".toasts");
   await page.goto(`${base}/topics/orders`);
@@ -163,4 +166,5 @@ async function staleData() {
   await page.getByText(/^Last updated at/).waitFor({ timeout: 2 * DEADLINE });
 }
 
-await run(pages, records, groups, crossSiteRequests, readOnlyAndMasking, login, singleSignOn, nodeFailure, staleData);
+await run(pages, records, ...RECORD_PARTS, groups, crossSiteRequests, readOnlyAndMasking, login, singleSignOn,
+  nodeFailure, staleData);

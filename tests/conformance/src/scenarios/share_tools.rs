@@ -1,13 +1,16 @@
 //! Tests Kafka's console share consumer and `kafka-share-groups`. The expected output is that of Kafka 4.4.0, so the
-//! test also passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
+//! test also passes with `THALWEG_CONFORMANCE_TARGET=kafka`. Also tests the redrive of a share group's dead letter.
 
+use super::cli_commands::Cli;
 use super::group_tools::{ensure_contains, split_words};
 use super::table;
 use conformance::error::{TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::java::JvmProcess;
-use conformance::process::poll_until;
+use conformance::node::Node;
+use conformance::process::{ChildProcess, poll_until, run};
 use conformance::table_peer::TablePeer;
+use std::process::Command;
 use std::time::Duration;
 
 /// How long to keep rerunning a command-line tool while waiting for the expected output.
@@ -85,7 +88,50 @@ pub(super) fn share_group_tools_work(context: &ScenarioContext<'_>) -> Result<()
             format!("a deleted group is listed: {left}")
         })
     })?;
+
+    order(
+        "create dlq.jobs 1 errors.deadletterqueue.group.enable=true",
+        "created",
+    )?;
+    order(
+        "rules pickers share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.jobs",
+        "altered",
+    )?;
+    order("share two pickers jobs", "joined")?;
+    order("hold two", "held 0:1 1:1 2:1")?;
+    order("settle two accept,reject,accept", "settled")?;
+    order("part two", "left")?;
+    check_redrive(context, &node)?;
+
     node.stop()
+}
+
+/// Redrives the dead letter of `jobs`. It has no value, so the console must read the original record.
+fn check_redrive(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
+    let cli = Cli::for_node(context, node)?;
+    let mut command = cli.build_command(&["console", "--listen", "127.0.0.1:0"]);
+    let (console, url) =
+        ChildProcess::start_until_ready(&mut command, &context.path("console.log"))?;
+
+    let dead_letter =
+        cli.run_for_stdout(&["consume", "dlq.jobs", "--follow", "-n", "1", "-o", "json"])?;
+    ensure_contains(&dead_letter, &[r#""value":null"#])?;
+
+    let body = r#"{"records": [{"partition": 0, "offset": 0}], "execute": true}"#;
+    for expected in [r#""sent":1"#, "already redriven"] {
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "-H", "X-Thalweg-Console: 1", "-d", body]);
+        curl.arg(format!("{url}/api/topics/dlq.jobs/redrive"));
+        ensure_contains(&run(&mut curl, DEADLINE)?.stdout_text(), &[expected])?;
+    }
+
+    let records = cli.run_for_stdout(&["consume", "jobs", "--format", r"%T %s [%h]\n"])?;
+    let lines: Vec<&str> = records.lines().collect();
+    ensure(lines.len() == 4 && lines[3] == lines[1], || {
+        format!("offset 1 was not redriven exactly once: {records}")
+    })?;
+
+    console.kill()
 }
 
 struct ShareGroupTools<'a> {

@@ -26,6 +26,14 @@ export function indentJson(text) {
   }).join("");
 }
 
+/** Shows the `\uXXXX` escapes of JSON text as characters, unless these are ASCII or would be invisible. */
+export function unescapeJson(text) {
+  return text.replace(/((?:\\u[\da-fA-F]{4})+)|\\./g, (escape, units) => {
+    const characters = units && JSON.parse(`"${units}"`);
+    return characters && !/[\p{ASCII}\p{C}\p{Z}]/u.test(characters) ? characters : escape;
+  });
+}
+
 /** Returns the text as strings and highlighted elements. */
 export function highlight(text) {
   if (text.length > HIGHLIGHT_MAX) return text;

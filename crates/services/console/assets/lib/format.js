@@ -36,6 +36,9 @@ export function duration(seconds) {
   return `${Math.floor(seconds)} s`;
 }
 
+/** The name of the time zone in which times are shown and entered. */
+export const TIME_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone;
+
 const padTwoDigits = (number) => String(number).padStart(2, "0");
 const isSameDay = (a, b) => a.toDateString() === b.toDateString();
 

@@ -17,7 +17,7 @@ function initialPart(original, isNull) {
   let text = original?.base64 ?? "";
   if (isText) text = original.edit && original.format !== "json schema" ? indentJson(original.edit.text) : original.edit?.text ?? original.text;
   const initial = { mode: original && !isText ? "base64" : "auto", text };
-  return { ...initial, initial, original, mode: isNull ? "null" : initial.mode, message: null };
+  return { ...initial, initial, original, mode: isNull ? "null" : initial.mode, wasNull: isNull, message: null };
 }
 
 /** Returns the API's input for a key or value, or undefined if the server should copy the original bytes. */
@@ -67,8 +67,11 @@ function partFields(page, title, part, topicSchema) {
     const textFor = (one) => (one === "base64" ? part.original?.base64 ?? "" : part.initial.text);
     set({ mode, text: part.text === textFor(part.mode) ? textFor(mode) : part.text });
   };
-  // Typing into a null key or value gives it contents.
-  const onInput = (event) => set({ text: event.target.value, mode: part.mode === "null" ? part.initial.mode : part.mode });
+  // Typing into a null key or value gives it contents, and erasing them makes it null again.
+  const onInput = ({ target: { value: text } }) => {
+    const mode = part.mode === "null" ? part.initial.mode : part.mode;
+    set({ text, mode: part.wasNull && !text ? "null" : mode });
+  };
   return h("div.part", { role: "group", "aria-label": `${title} input` },
     h("div.part-header", null, h("h3", null, title),
       sample && button("Insert sample", { icon: "Braces", small: true, "aria-label": `Insert sample ${title.toLowerCase()}`, onclick: () => set({ text: sample.text }) }),
@@ -89,11 +92,15 @@ function headerFields(page, headers) {
     page.update();
   };
   const row = (header, index) => h("div.input-row", null,
-    h("input", { "aria-label": "Header name", placeholder: "Name", value: header.name, oninput: change(({ value }) => (header.name = value)) }),
+    h("input", {
+      "aria-label": "Header name", placeholder: "Name", value: header.name,
+      required: header.isNew && header.text !== "",
+      oninput: change(({ value }) => (header.name = value)),
+    }),
     h("input", { "aria-label": "Header value", placeholder: "Value", value: header.text, disabled: header.isNull, oninput: change(({ value }) => (header.text = value)) }),
     checkbox("null", { checked: header.isNull, onchange: change(({ checked }) => (header.isNull = checked)) }),
     button(`Remove header ${header.name}`, { kind: "ghost", icon: "X", iconOnly: true, onclick: change(() => headers.splice(index, 1)) }));
-  const add = change(() => headers.push({ name: "", text: "", value: null, isNull: false }));
+  const add = change(() => headers.push({ name: "", text: "", value: null, isNull: false, isNew: true }));
   return h("fieldset", { "data-key": "headers" }, h("legend", null, "Headers"), headers.map(row),
     button("Add header", { icon: "Plus", small: true, "data-key": "add", onclick: add }));
 }
@@ -128,7 +135,7 @@ export function openProduceDialog(page, topic, { like, isTombstone, onProduced }
       partition: values.partition === "" ? null : Number(values.partition),
       key: input("key"),
       value: input("value"),
-      headers: headers.map(headerInput),
+      headers: headers.filter(({ name, isNew }) => name || !isNew).map(headerInput),
     });
     onProduced();
     return `Produced to partition ${written.partition} of ${values.topic}, offset ${count(written.offset)}.`;
@@ -136,7 +143,9 @@ export function openProduceDialog(page, topic, { like, isTombstone, onProduced }
   const fields = () => [
     h("div.field-row", null,
       field("Topic", h("input", { name: "topic", required: true, value: topic, onchange: ({ target }) => target.value && loadSchemas(target.value) })),
-      field("Partition", h("input", { name: "partition", inputmode: "numeric", pattern: "[0-9]*", placeholder: "Chosen by key" }))),
+      field("Partition",
+        h("input", { name: "partition", inputmode: "numeric", pattern: "[0-9]*", placeholder: "Chosen by key" }),
+        like?.key && `In ${topic}, the same key stays in partition ${like.partition}.`)),
     h("div.fields", null, state.schemas.warning && callout("warn", state.schemas.warning)),
     isTombstone && callout("warn", "A tombstone marks the key as deleted. In a compacted topic, compaction then removes the key's earlier records."),
     partFields(page, "Key", parts.key, state.schemas.key),
@@ -147,32 +156,82 @@ export function openProduceDialog(page, topic, { like, isTombstone, onProduced }
   openDialog(page, { title, action: "Produce", wide: true, fields, submit });
 }
 
-function redriveTable(records) {
-  const destination = ({ to, error_message: reason }) => (to
-    ? `${to.topic}${to.partition === null ? "" : `, partition ${to.partition}`}`
-    : [badge("skipped", "bad"), ` ${reason}`]);
-  const columns = [{ name: "Dead letter", render: (row) => `${row.partition}:${row.offset}` }, { name: "Destination", render: destination }];
-  return simpleTable({ label: "Dead letters", columns, rows: records });
+const positionOf = (record) => `${record.partition}:${record.offset}`;
+const PREVIEW_CHARACTERS = 40;
+
+/** Renders the `outcomes` of a redrive or its preview. `deadLetters` are the records as the page shows them. */
+function redriveTable(outcomes, deadLetters) {
+  const byPosition = new Map(deadLetters.map((record) => [positionOf(record), record]));
+  const contents = (outcome) => {
+    const { key, value } = byPosition.get(positionOf(outcome));
+    return h("span.data", null, (value ?? key)?.text.slice(0, PREVIEW_CHARACTERS));
+  };
+  const destination = ({ to, times_redriven: times, error_message: reason }) => {
+    if (!to) return [badge("skipped", "bad"), ` ${reason}`];
+    return [
+      `${to.topic}${to.partition === null ? "" : `, partition ${to.partition}`} `,
+      times > 0 && badge("already redriven", "warn"),
+      to.is_expired && badge("older than the retention", "warn"),
+    ];
+  };
+  const columns = [
+    { name: "Dead letter", render: positionOf },
+    { name: "Value", render: contents },
+    { name: "Destination", render: destination },
+  ];
+  return simpleTable({ label: "Dead letters", columns, rows: outcomes });
 }
 
-/** Opens the dialog that sends dead letters, given as `{partition, offset}`, back to their source topics. */
-export function openRedriveDialog(page, topic, records, onRedriven) {
-  const send = (execute) => post(path("api", "topics", topic, "redrive"), { records, execute });
+/** Renders the choices of a redrive, with the warnings that its `preview` calls for. */
+function redriveOptions(preview) {
+  const sendable = preview.filter(({ to }) => to);
+  const repeated = sendable.filter((outcome) => outcome.times_redriven > 0).length;
+  const expired = sendable.filter(({ to }) => to.is_expired).length;
+  return [
+    expired > 0 && callout("warn",
+      `${plural(expired, "record is", "records are")} older than the source topic's retention.`,
+      " With the original timestamp, such a record may be deleted before a consumer reads it."),
+    sendable.some(({ to }) => to.is_expired === null)
+      && callout("warn", "The source topic's retention is unknown. It may delete records with old timestamps at once."),
+    checkbox("Use the current time instead of the original timestamps", { name: "renews", checked: expired > 0 }),
+    repeated > 0 && checkbox(
+      `Also send the ${plural(repeated, "record that was", "records that were")} already redriven`,
+      { name: "repeats" }),
+  ];
+}
+
+/** Opens the dialog that sends `deadLetters` back to their source topics. `onRedriven` gets those that were sent. */
+export function openRedriveDialog(page, topic, deadLetters, onRedriven) {
+  const url = path("api", "topics", topic, "redrive");
+  let preview = [];
   openDialog(page, {
-    title: `Redrive ${plural(records.length, "dead letter")}?`,
+    title: `Redrive ${plural(deadLetters.length, "dead letter")}?`,
     action: "Redrive",
-    review: async () => [
-      "Each record is produced to the source topic named in its headers, without the error headers. The dead letters are not deleted.",
-      redriveTable((await send(false)).records),
-    ],
-    submit: async () => {
-      const result = await send(true);
+    wide: true,
+    review: async () => {
+      const records = deadLetters.map(({ partition, offset }) => ({ partition, offset }));
+      preview = (await post(url, { records })).records;
+      return [
+        "Each record is produced to the source topic named in its headers, without the error headers."
+          + " The dead letters are not deleted.",
+        redriveOptions(preview),
+        redriveTable(preview, deadLetters),
+      ];
+    },
+    submit: async ({ renews, repeats }) => {
+      // With the counts of the preview, the server sends nothing twice if this request is repeated.
+      const records = preview.filter((outcome) => repeats || outcome.times_redriven === 0)
+        .map(({ partition, offset, times_redriven }) => ({ partition, offset, times_redriven }));
+      if (records.length === 0) throw new Error("All of these records were already redriven.");
+
+      const result = await post(url, { records, execute: true, new_timestamps: Boolean(renews) });
+      onRedriven(result.records.filter((outcome) => outcome.to || outcome.times_redriven > 0));
+
       const failed = result.records.filter(({ to }) => !to);
-      onRedriven?.();
       if (failed.length === 0) return `${plural(result.sent, "record")} redriven.`;
-      // Use a new dialog, so that a second click cannot send the other records again.
       const title = `${count(result.sent)} of ${plural(records.length, "record")} redriven`;
-      return openDialog(page, { title, action: "Close", fields: () => redriveTable(failed), submit: () => null });
+      const fields = () => redriveTable(failed, deadLetters);
+      return openDialog(page, { title, action: "Close", wide: true, fields, submit: () => null });
     },
   });
 }

@@ -1,7 +1,7 @@
 // Record panel: shows a record in any format with its schemas, and offers the actions on it.
 
 import { get, path } from "../lib/api.js";
-import { highlight, indentJson } from "../lib/code.js";
+import { highlight, indentJson, unescapeJson } from "../lib/code.js";
 import { h } from "../lib/dom.js";
 import { count, iso, plural, size, time } from "../lib/format.js";
 import { badge, button, callout, details, icon, select } from "../lib/ui.js";
@@ -54,7 +54,7 @@ export function copyButton(page, label, text) {
 function content(payload, format) {
   if (format) return decodeAs(format, bytesOf(payload.base64));
   if (payload.format === "binary" && payload.base64) return hexadecimal(bytesOf(payload.base64));
-  return JSON_FORMATS.includes(payload.format) ? highlight(indentJson(payload.text)) : payload.text;
+  return JSON_FORMATS.includes(payload.format) ? highlight(indentJson(unescapeJson(payload.text))) : payload.text;
 }
 
 function schemaLine({ subject, version, id, type }) {
@@ -82,7 +82,7 @@ function deadLetterInfo({ framework, topic, partition, offset, reason }) {
 }
 
 /** Creates the panel for the records of the topic `name`. `onProduced` is called after the user has written a record. */
-export function recordPanel(page, name, { canWrite, canRedrive, onClose, onProduced }) {
+export function recordPanel(page, name, { canWrite, canRedrive, onClose, onProduced, onRedriven }) {
   const state = { request: null, record: null, errorMessage: null, formats: {} };
   const set = (changes) => {
     Object.assign(state, changes);
@@ -112,7 +112,7 @@ export function recordPanel(page, name, { canWrite, canRedrive, onClose, onProdu
   };
   const actions = (record) => {
     const edit = (isTombstone) => () => openProduceDialog(page, name, { like: record, isTombstone, onProduced });
-    const redrive = () => openRedriveDialog(page, name, [{ partition: record.partition, offset: record.offset }]);
+    const redrive = () => openRedriveDialog(page, name, [record], onRedriven);
     const canEdit = !record.has_hidden && canWrite();
     return h("div.actions", null,
       record.dead_letter && canRedrive() && button("Redrive", { icon: "Undo2", small: true, onclick: redrive }),

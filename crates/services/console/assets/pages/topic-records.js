@@ -1,12 +1,13 @@
 // Records tab of the topic page: search, live tail and download.
 
 import { buildUrl, lines, path } from "../lib/api.js";
-import { highlight } from "../lib/code.js";
+import { withPrefix } from "../lib/cluster.js";
+import { highlight, unescapeJson } from "../lib/code.js";
 import { h } from "../lib/dom.js";
-import { UNKNOWN, count, duration, iso, plural, size, time } from "../lib/format.js";
+import { TIME_ZONE, UNKNOWN, count, duration, iso, plural, size, time } from "../lib/format.js";
 import { clippedName } from "../lib/names.js";
 import { isReadDenied, mayChangeTopic, mayWriteTopics } from "../lib/permissions.js";
-import { badge, button, callout, card, emptyState, loading, searchBox, select } from "../lib/ui.js";
+import { badge, button, callout, card, emptyState, field, loading, searchBox, select } from "../lib/ui.js";
 import { openProduceDialog, openRedriveDialog } from "./produce.js";
 import { chosenColumns, columnHeading, openColumnsDialog } from "./record-columns.js";
 import { JSON_FORMATS, recordPanel } from "./record.js";
@@ -19,7 +20,7 @@ const HINTS = {
   text: "Text in keys, values or headers, or key = 77",
   key: "Exact key",
   value: "Text in the value",
-  header: "name=value, or a header name",
+  header: "Text in a header, or name=value",
   where: "value.price > 10 and key contains 'abc'",
 };
 const PAGE_SIZE = 50;
@@ -33,6 +34,9 @@ const FIELD_REM_MAX = 20;
 /** The room for the partition, the offset, the size and the start of the value. */
 const OTHER_COLUMNS_REM = 34;
 
+const looksLikeExpression = (query) =>
+  (query.get("in") ?? "text") === "text" && EXPRESSION.test(query.get("find") ?? "");
+
 /** Converts the page's URL parameters to the API's search parameters. */
 function searchParameters(query) {
   const kind = query.get("in") ?? "text";
@@ -40,10 +44,7 @@ function searchParameters(query) {
   const quoted = (item) => `'${item.replaceAll("'", "''")}'`;
   const parameters = { partition: query.get("partition"), limit: query.get("limit") ?? PAGE_SIZE };
   if (text && kind === "value") parameters.where = `value contains ${quoted(text)}`;
-  else if (text && kind === "header") {
-    const [header, ...value] = text.split("=");
-    parameters.where = value.length ? `header[${quoted(header)}] contains ${quoted(value.join("="))}` : `header[${quoted(header)}] != null`;
-  } else if (text) parameters[kind === "text" && EXPRESSION.test(text) ? "where" : kind] = text;
+  else if (text) parameters[looksLikeExpression(query) ? "find" : kind] = text;
   const since = query.get("since");
   if (since === "between") Object.assign(parameters, { from: query.get("after"), to: query.get("before") });
   else if (since) parameters.from = Date.now() - Number(since) * 1000;
@@ -56,6 +57,7 @@ const newestFirst = (a, b) => b.timestamp - a.timestamp || b.partition - a.parti
 
 const idOf = (record) => `${record.partition}:${record.offset}`;
 const limitOf = (page) => Number(page.query.get("limit") ?? PAGE_SIZE);
+const isPageFull = (page, { results }) => results.length >= limitOf(page);
 const setQuery = (page, changes) => page.setQuery({ ...Object.fromEntries(page.query), ...changes });
 
 /** Runs the search that the page's URL describes, and holds its results. `controller` is null unless it is running. */
@@ -94,13 +96,18 @@ function createSearch(page, name) {
   return search;
 }
 
+/** Returns the URL parameters for the contents of the search form. */
+function formQuery(form) {
+  const fields = Object.fromEntries(new FormData(form));
+  // Store epoch milliseconds in the URL, so that it works in any time zone.
+  for (const name of ["after", "before"]) fields[name] = fields[name] ? new Date(fields[name]).getTime() : null;
+  return fields;
+}
+
 function searchForm(page, search) {
   const { query } = page;
   const apply = (form) => {
-    const fields = Object.fromEntries(new FormData(form));
-    // Store epoch milliseconds in the URL, so that it works in any time zone.
-    for (const name of ["after", "before"]) fields[name] = fields[name] ? new Date(fields[name]).getTime() : null;
-    setQuery(page, { ...fields, limit: null });
+    setQuery(page, { ...formQuery(form), limit: null });
     search.start();
   };
   const submit = (event) => {
@@ -113,18 +120,21 @@ function searchForm(page, search) {
     apply(currentTarget.form);
   };
   const mode = document.querySelector("#search [name=in]")?.value ?? query.get("in") ?? "text";
-  const timeInput = (name, label) => h("input", { "data-key": name, name, type: "datetime-local", step: 1, "aria-label": label, value: toDateTimeInput(query.get(name)) });
+  const timeInput = (name, label) =>
+    field(label, h("input", { name, type: "datetime-local", step: 1, value: toDateTimeInput(query.get(name)) }));
   return h("form.tools.record-search", { id: "search", role: "search", onsubmit: submit },
     select(SEARCH_MODES, { name: "in", "aria-label": "Search in", value: query.get("in") ?? "text", onchange: () => page.update() }),
     searchBox("Search text", { name: "find", placeholder: HINTS[mode], value: query.get("find") ?? "" }),
     select(TIME_RANGES, { name: "since", "aria-label": "Time range", value: query.get("since") ?? "", onchange: (event) => apply(event.target.form) }),
-    query.get("since") === "between" && [timeInput("after", "From"), timeInput("before", "To")],
     h("input.narrow", { name: "partition", inputmode: "numeric", pattern: "[0-9]*", "aria-label": "Partition", placeholder: "Partition", value: query.get("partition") ?? "" }),
     button("Search", { kind: "primary", type: "submit" }),
-    button(search.isLive ? "Stop live tail" : "Live tail", { icon: search.isLive ? "Pause" : "Play", "aria-pressed": String(search.isLive), onclick: toggleLive }));
+    button(search.isLive ? "Stop live tail" : "Live tail",
+      { icon: search.isLive ? "Pause" : "Play", "aria-pressed": String(search.isLive), onclick: toggleLive }),
+    query.get("since") === "between" && h("div.time-range", { "data-key": "between" },
+      timeInput("after", `From (${TIME_ZONE})`), timeInput("before", `To (${TIME_ZONE})`)));
 }
 
-function statusText({ results, progress, controller, isLive, isStopped }) {
+function statusText({ results, progress, controller, isLive, isStopped }, mayHaveMore) {
   const found = plural(results.length, "record");
   if (isLive) return [h("span.live", { "aria-hidden": "true" }), `Live tail: ${found} so far`];
   if (isStopped) return `Stopped after ${found}`;
@@ -132,7 +142,8 @@ function statusText({ results, progress, controller, isLive, isStopped }) {
   const speed = progress.ms > 300 ? `, ${size((progress.bytes * 1000) / progress.ms)}/s` : "";
   const scanned = `${count(progress.offsets)} of ${count(progress.total_offsets)} offsets`;
   if (controller) return `Scanned ${scanned}${speed}; ${found} found`;
-  return `${found}, newest first${speed && `; ${scanned} scanned in ${duration(progress.ms / 1000)}${speed}`}`;
+  const more = mayHaveMore ? "; there may be more" : "";
+  return `${found}, newest first${more}${speed && `; ${scanned} scanned in ${duration(progress.ms / 1000)}${speed}`}`;
 }
 
 function progressBar({ progress, controller, isLive }) {
@@ -145,7 +156,10 @@ function emptyResults(page, { controller, isLive, errorMessage, isStopped }) {
   if (controller) return loading(page);
   if (errorMessage || isStopped) return emptyState({ icon: "Search", title: "No results" });
   if (["find", "since", "partition"].some((name) => page.query.get(name))) {
-    return emptyState({ icon: "Search", title: "No matching records", text: "Try other text, a longer time range or all partitions." });
+    const text = looksLikeExpression(page.query)
+      ? "If this is an expression, search in Expression to check its syntax."
+      : "Try other text, a longer time range or all partitions.";
+    return emptyState({ icon: "Search", title: "No matching records", text });
   }
   return emptyState({ title: "The topic has no records", text: "Start the live tail to see records as they arrive." });
 }
@@ -155,7 +169,9 @@ function resultTable(page, results, selection, show) {
   const isHighlighted = results.length <= HIGHLIGHTED_ROWS;
   const cell = (part, nullLabel) => {
     if (!part?.text) return h("em", null, part ? "empty" : nullLabel);
-    return h("span.data", null, isHighlighted && JSON_FORMATS.includes(part.format) ? highlight(part.text.slice(0, 200)) : part.text);
+    if (!JSON_FORMATS.includes(part.format)) return h("span.data", null, part.text);
+    const text = unescapeJson(part.text);
+    return h("span.data", null, isHighlighted ? highlight(text.slice(0, 200)) : text);
   };
   const fields = chosenColumns(page);
   const fieldCell = (text) =>
@@ -178,11 +194,14 @@ function resultTable(page, results, selection, show) {
       h("td.number.wide", null, count(record.offset)),
       h("td.key", null, cell(record.key, "no key")),
       record.columns?.map(fieldCell),
-      h("td", null, record.kind && [badge(record.kind, "info"), " "], cell(record.value, "tombstone")),
+      h("td", null,
+        record.is_redriven && [badge("redriven", "good"), " "],
+        record.kind && [badge(record.kind, "info"), " "],
+        cell(record.value, "tombstone")),
       h("td.number.wide.muted", null, size(record.bytes)));
   };
   const hasDates = results.some((record) => time(record.timestamp).includes(" "));
-  const timeWidth = (hasDates ? 15 : 9.5) + (selection && results.some((record) => record.is_dead_letter) ? 1.5 : 0);
+  const timeWidth = (hasDates ? 16.5 : 9.5) + (selection && results.some((record) => record.is_dead_letter) ? 1.5 : 0);
   // Short keys leave more room for the values.
   const longestKey = Math.max(...results.map((record) => record.key?.text?.length ?? 0));
   const keyWidth = Math.min(page.query.get("open") ? 11 : 16, textWidth(Math.max(8, longestKey)));
@@ -217,17 +236,19 @@ function fieldWidth(name, texts) {
 /** Returns the width in rem of a cell that shows this many `characters` of data. */
 const textWidth = (characters) => CELL_PADDING_REM + characters * CHARACTER_REM;
 
-function deadLetterActions(page, name, results, selection) {
-  const ids = results.filter((record) => record.is_dead_letter).map(idOf);
+function deadLetterActions(page, name, results, selection, onRedriven) {
+  const ids = results.filter((record) => record.is_dead_letter && !record.is_redriven).map(idOf);
   const selectAll = () => {
     ids.forEach((id) => selection.add(id));
     page.update();
   };
-  const position = (id) => ({ partition: Number(id.split(":")[0]), offset: id.split(":")[1] });
-  const redrive = () => openRedriveDialog(page, name, [...selection].map(position), () => selection.clear());
+  // A search may have hidden rows that were selected before it.
+  const selected = results.filter((record) => selection.has(idOf(record)));
+  const redrive = () => openRedriveDialog(page, name, selected, onRedriven);
   return [
     ids.length > 1 && ids.some((id) => !selection.has(id)) && button(`Select all ${plural(ids.length, "dead letter")}`, { icon: "Check", small: true, onclick: selectAll }),
-    selection.size > 0 && button(`Redrive ${plural(selection.size, "dead letter")}`, { kind: "primary", icon: "Undo2", small: true, onclick: redrive }),
+    selected.length > 0 && button(`Redrive ${plural(selected.length, "dead letter")}`,
+      { kind: "primary", icon: "Undo2", small: true, onclick: redrive }),
   ];
 }
 
@@ -240,13 +261,28 @@ export function records(page, name, state) {
     page.update();
   };
   const onProduced = () => search.isLive || search.start();
+  const onRedriven = (redriven) => {
+    const ids = new Set(redriven.map(idOf));
+    for (const id of ids) selection.delete(id);
+    for (const record of search.results) record.is_redriven ||= ids.has(idOf(record));
+  };
   const canWrite = () => !state.mirror && mayChangeTopic(page, name, "WRITE");
   // A dead letter is written to its source topic, and not to this one.
   const canRedrive = () => !state.mirror && mayWriteTopics(page);
-  const panel = recordPanel(page, name, { canWrite, canRedrive, onClose: () => show(null), onProduced });
+  const panel = recordPanel(page, name, { canWrite, canRedrive, onClose: () => show(null), onProduced, onRedriven });
+  const downloadUrl = (as) =>
+    buildUrl(path("api", "topics", name, "download"), { ...searchParameters(page.query), limit: null, as });
   const download = (as, label) => button(label, {
     icon: "Download", small: true, download: true, title: "Download all records that match the search",
-    href: buildUrl(path("api", "topics", name, "download"), { ...searchParameters(page.query), limit: null, as }),
+    href: downloadUrl(as),
+    onclick: (event) => {
+      const form = document.querySelector("#search");
+      if (!form.reportValidity()) return event.preventDefault();
+      // The file must match the form, also if the user has not submitted it.
+      const isChanged = ([key, value]) => String(value ?? "") !== (page.query.get(key) ?? (key === "in" ? "text" : ""));
+      if (Object.entries(formQuery(form)).some(isChanged)) form.requestSubmit();
+      event.currentTarget.href = withPrefix(downloadUrl(as));
+    },
   });
   const showMore = () => {
     setQuery(page, { limit: Math.min(RESULTS_MAX, limitOf(page) * 4) });
@@ -262,14 +298,15 @@ export function records(page, name, state) {
   const produceButton = () => canWrite()
     && button("Produce record", { icon: "Send", small: true, "data-key": "produce", onclick: produce });
   const toolbar = () => h("div.card-header", null,
-    h("div.tools", null, h("p.muted", { role: "status" }, statusText(search)),
+    h("div.tools", null, h("p.muted", { role: "status" }, statusText(search, isPageFull(page, search))),
       search.controller && search.progress && !search.isLive && button("Stop", { icon: "Square", small: true, onclick: search.stop })),
     h("div.actions", null,
-      isRedrivable() && deadLetterActions(page, name, search.results, selection),
+      isRedrivable() && deadLetterActions(page, name, search.results, selection, onRedriven),
       button("Columns", { icon: "Columns3", small: true, "data-key": "columns", onclick: chooseColumns }),
       download("jsonl", "JSON lines"),
       download("csv", "CSV"),
       produceButton()));
+  state.onTrimmed = onProduced;
   search.start();
   if (page.query.get("open")) panel.open(...page.query.get("open").split(":"));
   return () => {
@@ -281,7 +318,7 @@ export function records(page, name, state) {
     }
 
     const isOpen = Boolean(page.query.get("open"));
-    const hasMore = !controller && !search.isStopped && results.length >= limitOf(page) && limitOf(page) < RESULTS_MAX;
+    const hasMore = !controller && !search.isStopped && isPageFull(page, search) && limitOf(page) < RESULTS_MAX;
     return [
       searchForm(page, search),
       errorMessage && callout("bad", errorMessage),

@@ -1,9 +1,9 @@
-// The Configuration tab of a topic, and the estimate of the records that a change deletes.
+// The Configuration tab of a topic, the deletion of its old records, and the estimate of what a change deletes.
 
 import { get, path, post } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { count, plural, size } from "../lib/format.js";
+import { TIME_ZONE, count, plural, size } from "../lib/format.js";
 import { mayChangeTopic } from "../lib/permissions.js";
 import { badge, button, callout, card, field, loading, select, simpleTable } from "../lib/ui.js";
 import { byName, changeTable, changedValues, configTable, quantityField, readQuantity, withUnit } from "./configs.js";
@@ -41,20 +41,94 @@ export function groupTable(groups, key) {
 
 export const isActive = (group) => !["Empty", "Dead"].includes(group.state);
 
-function deletionEffect({ records, total_records: total, bytes, groups, unchecked_groups: unchecked }, hasSizeLimit) {
-  if (hasSizeLimit && bytes === null) {
-    return callout("warn", "Records may be deleted permanently. Estimating a size limit requires the Describe permission on the cluster.");
-  }
-  if (records === 0) return callout("good", "No existing records will be deleted now.");
+/** Renders the records that an estimate counts as deleted, followed by `note`, and the groups that will miss them. */
+function lossEffect({ records, total_records: total, bytes, groups, unchecked_groups: unchecked }, note) {
   const behind = groups.filter((group) => group.unread > 0);
   return [
     callout("bad",
       h("strong", null, `About ${count(records)} of ${plural(total, "record")}${bytes === null ? "" : ` (${size(bytes)})`} will be deleted permanently.`),
-      " Brokers delete whole segments, so some of them may remain for longer."),
+      note),
     behind.length ? `${plural(behind.length, "consumer group has", "consumer groups have")} not read some of these records:`
       : `No consumer group that ${unchecked ? "was checked" : "you can see"} is missing any of these records.`,
     groupTable(behind, "unread"),
   ];
+}
+
+function deletionEffect(estimate, hasSizeLimit) {
+  if (hasSizeLimit && estimate.bytes === null) {
+    return callout("warn", "Records may be deleted permanently.",
+      " Estimating a size limit requires the Describe permission on the cluster.");
+  }
+  if (estimate.records === 0) return callout("good", "No existing records will be deleted now.");
+  return lossEffect(estimate, " Brokers delete only whole segments, so any or all of them may remain until the rest of"
+    + " their segment has expired. To delete them now, use Delete old records.");
+}
+
+const TRIM_MODES = [
+  ["time", "Records older than a time"],
+  ["offset", "Records before an offset"],
+  ["all", "All records"],
+];
+
+function trimFields({ mode = "time" }) {
+  const number = (name, properties) => h("input", { name, inputmode: "numeric", pattern: "[0-9]*", ...properties });
+  return [
+    field("Delete", select(TRIM_MODES, { name: "mode" })),
+    field("Partition", number("partition", mode === "offset" ? { required: true } : { placeholder: "All partitions" })),
+    mode === "offset" && field("First offset to keep", number("offset", { required: true, "data-key": "offset" })),
+    mode === "time" && field(`Time (${TIME_ZONE})`,
+      h("input", { name: "time", type: "datetime-local", step: 1, required: true, "data-key": "time" }),
+      "Each partition keeps its first record from this time on, and all records that follow it."),
+  ];
+}
+
+function trimEffect(estimate) {
+  const offset = (name, key) => ({ name, kind: "number", render: (partition) => count(partition[key]) });
+  const columns = [
+    { name: "Partition", render: ({ partition }) => String(partition) },
+    offset("Start offset", "start"),
+    offset("New start offset", "new_start"),
+    offset("End offset", "end"),
+  ];
+  return [
+    lossEffect(estimate),
+    estimate.offline_partitions > 0
+      && callout("warn", `Nothing is deleted in ${plural(estimate.offline_partitions, "offline partition")}.`),
+    simpleTable({ label: "Affected partitions", columns, rows: estimate.partitions }),
+  ];
+}
+
+/** Opens the dialog that deletes a topic's oldest records. It deletes up to the offsets that its review has shown. */
+export function openTrimDialog(page, { name, is_internal: isInternal }, onDeleted) {
+  let estimate = null;
+  const review = async ({ mode, partition, time, offset }) => {
+    const before = time && new Date(time).getTime();
+    const parameters = { all: mode === "all", partition, before, before_offset: offset };
+    estimate = await get(path("api", "topics", name, "effect"), parameters);
+    if (estimate.partitions.length === 0) {
+      const where = estimate.offline_partitions ? " in the partitions that are online" : "";
+      throw new Error(`There are no such records${where}.`);
+    }
+
+    const warning = isInternal && callout("bad", "This is an internal topic, which a service depends on.");
+    return [warning, trimEffect(estimate)];
+  };
+  const submit = async () => {
+    const before = estimate.partitions.map(({ partition, new_start: offset }) => ({ partition, offset }));
+    const { partitions } = await post(path("api", "topics", name, "trim"), { topic_id: estimate.topic_id, before });
+    onDeleted();
+
+    const failed = partitions.filter((partition) => partition.error_message);
+    if (failed.length > 0) {
+      const share = `${count(failed.length)} of ${plural(partitions.length, "partition")}`;
+      throw new Error(`The deletion failed in ${share}: ${failed[0].error_message}`);
+    }
+    return `Deleted old records in ${plural(partitions.length, "partition")} of ${name}.`;
+  };
+  const title = `Delete old records of ${name}`;
+  openDialog(page, {
+    title, action: "Delete", danger: true, wide: true, confirmName: name, fields: trimFields, review, submit,
+  });
 }
 
 function compactionEffect({ compaction, total_records: total, total_bytes: bytes, groups }) {

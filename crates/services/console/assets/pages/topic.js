@@ -7,11 +7,13 @@ import { UNKNOWN, count, duration, formatLag, plural, size } from "../lib/format
 import { stateBadge } from "../lib/lag.js";
 import { nameCell } from "../lib/names.js";
 import { mayChangeCluster, mayChangeTopic } from "../lib/permissions.js";
-import { badge, button, callout, details, emptyState, field, loading, pageHeader, tabs } from "../lib/ui.js";
+import { badge, button, callout, card, details, emptyState, field, loading, pageHeader, tabs } from "../lib/ui.js";
 import { byName } from "./configs.js";
 import { openMoveDialog } from "./reassignments.js";
 import { records } from "./topic-records.js";
-import { formatConfig, groupTable, isActive, policies, settingsTab, withEstimate } from "./topic-settings.js";
+import {
+  formatConfig, groupTable, isActive, openTrimDialog, policies, settingsTab, withEstimate,
+} from "./topic-settings.js";
 import { tiersTab } from "./topic-tiers.js";
 
 const TABS = [
@@ -25,18 +27,27 @@ const TABS = [
 export function topic(page) {
   const name = page.parts[1];
   const current = TABS.find(([key]) => key === page.parts[2]) ?? TABS[0];
-  const state = { topic: null, configs: null, configsError: null, mirror: null };
+  const state = { topic: null, configs: null, configsError: null, mirror: null, isMissing: false, onTrimmed: null };
   page.every(5000, async () => {
-    state.topic = await get(path("api", "topics", name), {}, page.signal);
+    const loaded = await get(path("api", "topics", name), {}, page.signal).catch((error) => {
+      if (error.status !== 404) throw error;
+    });
+    state.isMissing = !loaded;
+    if (!loaded) return;
+
+    state.topic = loaded;
     state.configsError = state.topic.configs.error_message ?? null;
     state.configs = state.configsError ? null : state.topic.configs;
     state.mirror = state.configs?.find((config) => config.name === "thalweg.mirror.name")?.value ?? null;
   });
   const content = current[2](page, name, state);
   const confirmDeletion = () => openDeletionDialog(page, state.topic, state.mirror);
+  const trim = () => openTrimDialog(page, state.topic, () => state.onTrimmed?.());
   const actions = () => [
     !state.mirror && mayChangeTopic(page, name, "ALTER")
       && button("Add partitions", { icon: "Plus", onclick: () => openPartitionsDialog(page, state.topic) }),
+    canTrim(state) && mayChangeTopic(page, name, "DELETE")
+      && button("Delete old records", { icon: "History", onclick: trim }),
     mayChangeTopic(page, name, "DELETE")
       && button("Delete topic", { kind: "danger", icon: "Trash2", onclick: confirmDeletion }),
   ];
@@ -53,7 +64,21 @@ export function topic(page) {
       TABS.map(([key, label]) => ({ label, href: key ? path("topics", name, key) : path("topics", name), current: key === current[0] }))),
     content(),
   ];
-  return { title: name, view };
+  return { title: name, view: () => (state.isMissing ? missingTopic(name) : view()) };
+}
+
+function missingTopic(name) {
+  const text = "Check its name. It may have been deleted.";
+  return [
+    pageHeader({ title: name, parent: { label: "Topics", href: "/topics" } }),
+    card({}, emptyState({ icon: "Search", title: "This topic does not exist", text })),
+  ];
+}
+
+/** Returns whether brokers may accept the deletion of old records. They refuse it in a topic that is only compacted. */
+function canTrim({ mirror, configs }) {
+  const policy = configs?.find(({ name }) => name === "cleanup.policy")?.value;
+  return !mirror && policy?.trim() !== "compact";
 }
 
 /** Explains why a mirrored topic is read-only. The container always exists, so that the tab below it keeps its input. */

@@ -17,7 +17,7 @@ const COLUMNS = [
     render: (topic) => topic.cleanup_policy ?? UNKNOWN },
   { name: "Size", sort: "size", kind: "number", width: "6rem", render: (topic) => size(topic.size) },
   { name: "Records in", sort: "records_in", kind: "number wide", width: "7.25rem", render: (topic) => rate(topic.records_in) },
-  { name: "Consumers", sort: "consumers", kind: "wide", width: "19%", worstFirst: true, render: consumers },
+  { name: "Consumers", sort: "consumers", kind: "wide", width: "13%", worstFirst: true, render: consumers },
   { name: "Health", sort: "health", width: "9.5rem", worstFirst: true, render: healthBadge },
 ];
 

@@ -34,16 +34,30 @@ pub(super) struct SearchCriteria {
     pub(super) columns: Vec<RecordField>,
 }
 
+/// The offsets to search in one partition. Timestamps need not be in order, so the end of a time range does not end it.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SearchRange {
+    pub(super) partition: i32,
+    /// The offsets up to the first record that is newer than the time range. Most matches are here.
+    pub(super) on_time: Range<i64>,
+    /// The remaining offsets. A record here matches only if it has arrived late.
+    pub(super) late: Range<i64>,
+}
+
+impl SearchRange {
+    pub(super) fn all(&self) -> Range<i64> {
+        self.on_time.start..self.late.end
+    }
+}
+
 impl SearchCriteria {
     pub(super) fn from_query(query: &Query) -> Result<SearchCriteria, HttpError> {
-        let mut filters = Vec::new();
-        filters.extend(query.get("key").map(RecordFilter::with_key));
-        filters.extend(query.get("text").map(RecordFilter::containing));
-        if let Some(expression) = query.get("where") {
-            filters.push(
-                RecordFilter::parse(expression)
-                    .map_err(|error| HttpError::bad_request(error.to_string()))?,
-            );
+        let from_ms = query.get_parsed("from")?;
+        let to_ms = query.get_parsed("to")?;
+        if from_ms.zip(to_ms).is_some_and(|(from, to)| from > to) {
+            return Err(HttpError::bad_request(
+                "the time range starts after it ends; swap From and To",
+            ));
         }
 
         let isolation = if query.is_set("uncommitted") {
@@ -53,11 +67,11 @@ impl SearchCriteria {
         };
 
         Ok(SearchCriteria {
-            filter: (!filters.is_empty()).then(|| RecordFilter::all_of(filters)),
+            filter: requested_filter(query)?,
             key: query.get("key").map(str::to_owned),
             partition: query.get_parsed("partition")?,
-            from_ms: query.get_parsed("from")?,
-            to_ms: query.get_parsed("to")?,
+            from_ms,
+            to_ms,
             offset: query.get_parsed("offset")?,
             isolation,
             limit: query
@@ -84,6 +98,11 @@ impl SearchCriteria {
         self.filter.is_none()
     }
 
+    /// Returns whether the search only lists the last records of each partition.
+    pub(super) fn is_browsing(&self) -> bool {
+        self.is_unfiltered() && self.from_ms.is_none() && self.to_ms.is_none()
+    }
+
     /// Returns a substring that every matching record's raw bytes contain. Returns `None` if schemas or masks make the
     /// displayed text differ from the raw bytes.
     pub(super) fn prefilter(
@@ -104,6 +123,13 @@ impl SearchCriteria {
         partition: i32,
         record: &RecordView<'_>,
     ) -> bool {
+        let timestamp = record.timestamp.0;
+        let is_too_early = self.from_ms.is_some_and(|from_ms| timestamp < from_ms);
+        let is_too_late = self.to_ms.is_some_and(|to_ms| timestamp >= to_ms);
+        if is_too_early || is_too_late {
+            return false;
+        }
+
         let Some(filter) = &self.filter else {
             return true;
         };
@@ -142,7 +168,7 @@ impl SearchCriteria {
         &self,
         client: &Client,
         topic: &str,
-    ) -> Result<Vec<(i32, Range<i64>)>, HttpError> {
+    ) -> Result<Vec<SearchRange>, HttpError> {
         let partitions = self.partitions(client, topic).await?;
         let topic_partitions: Vec<(&str, i32)> = partitions
             .iter()
@@ -169,19 +195,20 @@ impl SearchCriteria {
             let from_offset = from_offsets.as_ref().map(|offsets| offsets[&key]);
             let to_offset = to_offsets.as_ref().map(|offsets| offsets[&key]);
 
-            ranges.push((partition, self.narrow(log, from_offset, to_offset)));
+            ranges.push(self.narrow(partition, log, from_offset, to_offset));
         }
         Ok(ranges)
     }
 
-    /// Narrows the offsets of a `log` to the requested start offset, and to the offsets at the requested times. Such
-    /// an offset is negative if the log has no record at or after that time. The result may be empty.
+    /// Narrows the offsets of a `log` to the requested start offset, and to the offset at the start time. An offset
+    /// at a time is negative if the log has no record at or after that time. The result may be empty.
     fn narrow(
         &self,
+        partition: i32,
         log: Range<i64>,
         from_offset: Option<i64>,
         to_offset: Option<i64>,
-    ) -> Range<i64> {
+    ) -> SearchRange {
         let mut start = match from_offset {
             None => log.start,
             Some(..0) => log.end.max(log.start),
@@ -191,11 +218,16 @@ impl SearchCriteria {
             start = start.max(requested);
         }
 
-        let end = match to_offset {
-            None | Some(..0) => log.end,
-            Some(offset) => offset.min(log.end),
+        let end = log.end.max(start);
+        let late_start = match to_offset {
+            None | Some(..0) => end,
+            Some(offset) => offset.clamp(start, end),
         };
-        start..end.max(start)
+        SearchRange {
+            partition,
+            on_time: start..late_start,
+            late: late_start..end,
+        }
     }
 
     /// Returns each partition's first offset at or after `time_ms`, if a time is given.
@@ -216,6 +248,25 @@ impl SearchCriteria {
     }
 }
 
+/// Combines the query's conditions on the contents of records.
+fn requested_filter(query: &Query) -> Result<Option<RecordFilter>, HttpError> {
+    let mut filters = Vec::new();
+    filters.extend(query.get("key").map(RecordFilter::with_key));
+    filters.extend(query.get("text").map(RecordFilter::containing));
+    filters.extend(query.get("header").map(RecordFilter::with_header));
+
+    if let Some(expression) = query.get("where") {
+        let filter = RecordFilter::parse(expression);
+        filters.push(filter.map_err(|error| HttpError::bad_request(error.to_string()))?);
+    }
+    // Text such as `size > limit` only starts like an expression.
+    if let Some(text) = query.get("find") {
+        filters.push(RecordFilter::parse(text).unwrap_or_else(|_| RecordFilter::containing(text)));
+    }
+
+    Ok((!filters.is_empty()).then(|| RecordFilter::all_of(filters)))
+}
+
 /// Parses the query's `column` parameters.
 fn requested_columns(query: &Query) -> Result<Vec<RecordField>, HttpError> {
     if query.get_all("column").count() > COLUMNS_MAX {
@@ -231,4 +282,35 @@ fn requested_columns(query: &Query) -> Result<Vec<RecordField>, HttpError> {
         columns.push(field);
     }
     Ok(columns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SearchCriteria, SearchRange};
+    use crate::query::Query;
+
+    #[test]
+    fn record_with_a_future_timestamp_does_not_end_the_search() {
+        let criteria =
+            SearchCriteria::from_query(&Query::parse("from=10&to=20")).expect("the range is valid");
+
+        let expected = SearchRange {
+            partition: 0,
+            on_time: 3..3,
+            late: 3..1_000,
+        };
+        assert_eq!(criteria.narrow(0, 0..1_000, Some(3), Some(3)), expected);
+        assert!(
+            criteria
+                .narrow(0, 0..1_000, Some(-1), Some(-1))
+                .all()
+                .is_empty()
+        );
+    }
+
+    #[test]
+    fn time_range_that_starts_after_its_end_is_rejected() {
+        let error = SearchCriteria::from_query(&Query::parse("from=20&to=10")).err();
+        assert_eq!(error.map(|error| error.status()), Some(400));
+    }
 }

@@ -1,7 +1,7 @@
 //! Exports records as a file, oldest first and partition by partition, either as JSON lines that `thalweg produce`
 //! accepts or as CSV.
 
-use super::{STALL_TIMEOUT, SearchAbortReason, SearchCriteria};
+use super::{STALL_TIMEOUT, SearchAbortReason, SearchCriteria, SearchRange};
 use crate::caller::Caller;
 use crate::query::Query;
 use crate::render::{DecodedField, ExportedField, RecordRenderer};
@@ -10,14 +10,16 @@ use crate::response::{
 };
 use crate::{ConsoleService, UserContext};
 use axum::extract::Path;
-use axum::http::header::CONTENT_DISPOSITION;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
-use http_server::{Body, BodySender, Response};
+use futures_util::{StreamExt, stream};
+use http_server::{Body, BodySender};
 use record::RecordView;
 use serde::Serialize;
 use serde_json::Value;
 use std::ops::{ControlFlow, Range};
+use tokio::sync::oneshot;
 use tokio::time::Duration;
 
 const CSV_CONTENT_TYPE: &str = "text/csv; charset=utf-8";
@@ -113,6 +115,7 @@ pub(crate) async fn download(
     service.refresh_schemas().await;
 
     let (chunks, body) = Body::streamed();
+    let (on_complete, completed) = oneshot::channel();
     fair_share::spawn(ctx.user.account(), async move {
         let mut file = DownloadWriter {
             format,
@@ -121,17 +124,26 @@ pub(crate) async fn download(
             body_sender: &chunks,
         };
         match file.write(&service, &ctx, &criteria, ranges).await {
-            Ok(()) | Err(SearchAbortReason::Disconnected) => {}
+            // Ignore the error if the client has disconnected.
+            Ok(()) => _ = on_complete.send(()),
+            Err(SearchAbortReason::Disconnected) => {}
             Err(SearchAbortReason::Failed(failure)) => file.write_failure(&failure).await,
         }
     });
 
-    let response = Response {
-        status: 200,
-        content_type: Some(format.content_type().to_owned()),
-        body,
-    };
-    Ok(([(CONTENT_DISPOSITION, disposition)], response))
+    let headers = [
+        (CONTENT_TYPE, format.content_type().to_owned()),
+        (CONTENT_DISPOSITION, disposition),
+    ];
+    Ok((headers, fail_unless(completed, body)))
+}
+
+/// Returns a body that breaks off after `body` unless `completed` is sent, so that the client reports a failure.
+fn fail_unless(completed: oneshot::Receiver<()>, body: Body) -> axum::body::Body {
+    let failure = stream::once(completed)
+        .filter_map(async |result| result.err().map(axum::Error::new).map(Err));
+    let chunks = axum::body::Body::new(body).into_data_stream();
+    axum::body::Body::from_stream(chunks.chain(failure))
 }
 
 struct DownloadWriter<'a> {
@@ -147,7 +159,7 @@ impl DownloadWriter<'_> {
         service: &ConsoleService,
         ctx: &UserContext,
         criteria: &SearchCriteria,
-        ranges: Vec<(i32, Range<i64>)>,
+        ranges: Vec<SearchRange>,
     ) -> Result<(), SearchAbortReason> {
         let mut renderer = RecordRenderer::new(
             service.settings.masks.for_topic(self.topic),
@@ -159,9 +171,9 @@ impl DownloadWriter<'_> {
             self.send(CSV_HEADER_ROW.to_owned()).await?;
         }
 
-        for (partition, range) in ranges {
-            if !range.is_empty() {
-                self.write_partition(ctx, &mut renderer, criteria, partition, range)
+        for range in ranges {
+            if !range.all().is_empty() {
+                self.write_partition(ctx, &mut renderer, criteria, range.partition, range.all())
                     .await?;
             }
         }
@@ -180,7 +192,8 @@ impl DownloadWriter<'_> {
         let options = ConsumerOptions {
             isolation: criteria.isolation,
             max_wait: Duration::ZERO,
-            offset_reset: client::OffsetResetPolicy::Earliest,
+            // A file with a gap must not look complete.
+            offset_reset: client::OffsetResetPolicy::Fail,
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(ctx.client.clone(), options);
@@ -304,8 +317,25 @@ fn format_csv_cell(value: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::format_csv_cell;
+    use super::{Body, fail_unless, format_csv_cell, oneshot};
+    use futures_util::FutureExt;
     use serde_json::{Value, json};
+
+    #[test]
+    fn incomplete_download_fails() {
+        for is_complete in [true, false] {
+            let (on_complete, completed) = oneshot::channel();
+            let body = fail_unless(completed, Body::from("line\n".to_owned()));
+            if is_complete {
+                on_complete.send(()).expect("the body is waiting");
+            } else {
+                drop(on_complete);
+            }
+
+            let read = axum::body::to_bytes(body, usize::MAX).now_or_never();
+            assert_eq!(read.map(|read| read.is_ok()), Some(is_complete));
+        }
+    }
 
     #[test]
     fn csv_cells_are_quoted_and_formulas_are_escaped() {
