@@ -101,10 +101,17 @@ CREATE MATERIALIZED VIEW revenue AS SELECT city, SUM(fare) AS total FROM trips G
   await execute("UNDEFINE town", "Completed");
   await execute("EXPLAIN SELECT * FROM trips", "TopicScanExec");
   await execute("SELECT * FROM trips", "stopped after 10000 rows");
+  await waitForResult("Incomplete");
   await checkNullsAndNumbers();
   const [csv, json] = [await download("CSV"), await download("JSON")];
   ensure(csv.endsWith(`\r\n9007199254740993,,"NULL","'=1,""a"""\r\n`), `CSV: ${csv}`);
   ensure(/^\{"n":9007199254740993,"missing":null,"word":"NULL",/i.test(json), `JSON: ${json}`);
+
+  await execute("SELECT n, n, n > 1 AS big, ARRAY[n] AS list, t FROM (VALUES (1, '00501'), (2, '+4973112')) v (n, t) ORDER BY 1", "2 rows");
+  await page.locator(".results th button", { hasText: "#" }).click();
+  const [sortedCsv, sortedJson] = [await download("CSV"), await download("JSON")];
+  ensure(sortedCsv.endsWith(`2,2,"true","[2]","+4973112"\r\n1,1,"false","[1]","00501"\r\n`), `CSV: ${sortedCsv}`);
+  ensure(/^\{"n":2,"n_2":2,"big":true,"list":\[2\],/i.test(sortedJson), `JSON: ${sortedJson}`);
 }
 
 /** A console that masks fields runs EXPLAIN first, which must not shift the position of an error. */
