@@ -23,7 +23,7 @@ use crate::client::{Client, OwnedConnectionPool};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 use crate::metrics::{ConsumerMetrics, PartitionMetrics};
-pub(crate) use assigned_partition::ReadPosition;
+pub use assigned_partition::ReadPosition;
 pub use assignor::{Assignment, Assignor, Subscription};
 use fetcher::{Fetcher, PlannedFetch, PlannedReset, PlannedValidation};
 use idle_wait::IdleWaitRegistration;
@@ -129,7 +129,7 @@ impl Consumer {
     }
 
     /// Assigns a partition at a position whose log is known, so that even the first fetch notices a change of it.
-    pub(crate) fn assign_at(&mut self, topic: &str, partition: i32, position: ReadPosition) {
+    pub fn assign_at(&mut self, topic: &str, partition: i32, position: ReadPosition) {
         self.fetcher.assign(topic, partition, position.offset);
 
         if let Some(assigned) = self.fetcher.partition_mut(topic, partition) {
@@ -138,7 +138,8 @@ impl Consumer {
     }
 
     /// Returns a partition's position and its log. Returns `None` if it is not assigned, or is getting a new position.
-    pub(crate) fn read_position(&self, topic: &str, partition: i32) -> Option<ReadPosition> {
+    #[must_use]
+    pub fn read_position(&self, topic: &str, partition: i32) -> Option<ReadPosition> {
         self.fetcher.partition(topic, partition)?.read_position()
     }
 

@@ -67,7 +67,7 @@ pub use bootstrap::bootstrap_addresses;
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{
     Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions,
-    OffsetResetPolicy, PartitionRecords, Start, StreamsAssignment, StreamsMembership,
+    OffsetResetPolicy, PartitionRecords, ReadPosition, Start, StreamsAssignment, StreamsMembership,
     StreamsMembershipOptions, StreamsTask, Subscription,
 };
 pub use error::{AdvertisedUnreachable, Error};

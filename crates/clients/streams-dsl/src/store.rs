@@ -192,6 +192,11 @@ impl TransactionalStore {
         }
     }
 
+    /// Returns the highest floor of [`TransactionalStore::delete_below`], which is empty before the first call.
+    pub(crate) fn deleted_below(&self) -> &[u8] {
+        &self.changes.deleted_below
+    }
+
     /// Returns the row with the lowest key that satisfies the lower bound `from`.
     pub(crate) fn first_row_from(&self, from: Bound<&[u8]>) -> Option<Row> {
         self.scan(from)

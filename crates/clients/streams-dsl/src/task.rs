@@ -11,6 +11,7 @@ use crate::operators::suppress;
 use crate::output::{Output, SinkTopic};
 use crate::restore::restore_changelog_record;
 use crate::runtime::cache::{RecordCache, flush_cached_changes};
+use crate::runtime::changelog_format::ChangelogFormat;
 use crate::runtime::context::{
     Punctuation, PunctuationType, RecordOrigin, STREAM_TIME, TaskContext, TypeErasedOperator,
 };
@@ -510,6 +511,20 @@ impl Task {
     pub fn changelog_offsets(&self) -> impl Iterator<Item = (usize, Offset)> {
         let stores = self.topology.stores.iter().zip(&self.stores);
         stores.filter_map(|(spec, rows)| Some((spec.changelog, rows.as_ref()?.changelog_offset())))
+    }
+
+    /// Returns the changelog of each windowed store that has dropped rows, with the time before which it has none left.
+    /// This includes the uncommitted changes.
+    pub fn expired_windows(&self) -> impl Iterator<Item = (usize, Timestamp)> {
+        let stores = self.topology.stores.iter().zip(&self.stores);
+
+        stores.filter_map(|(spec, rows)| {
+            let ChangelogFormat::Segments(segments, _) = spec.changelog_format else {
+                return None;
+            };
+            let time = segments.expired_before(rows.as_ref()?.deleted_below())?;
+            Some((spec.changelog, time))
+        })
     }
 
     /// Applies a changelog record to its store. The next commit persists it.

@@ -234,11 +234,30 @@ impl TestDriver {
     ///
     /// Panics if the topology does not read the topic.
     pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), TaskError> {
+        let partition = self.partition_for_key(record.key.as_deref());
+
+        self.pipe_record_to(topic, partition, record)
+    }
+
+    /// Works like [`TestDriver::pipe_record`], but writes to `partition` whatever the record's key is.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topology cannot decode the record, or cannot write a result.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the topology does not read the topic, or the partition does not exist.
+    pub fn pipe_record_to(
+        &mut self,
+        topic: &str,
+        partition: PartitionId,
+        record: TestRecord,
+    ) -> Result<(), TaskError> {
         let id = self.topology.topic_index(topic);
         let id = id.filter(|id| self.subtopology_by_topic.contains_key(id));
         let id = id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}"));
 
-        let partition = self.partition_for_key(record.key.as_deref());
         self.append_to_topic(id, partition, record)?;
         self.process_pending()
     }

@@ -168,6 +168,8 @@ pub(crate) struct InputPartition {
     fetch_position: i64,
     /// The group's committed offset, or 0 if there is none. A restart resumes here.
     pub(crate) committed: i64,
+    /// Whether the committed offset has a leader epoch, without which a restart cannot notice a truncation.
+    pub(crate) has_committed_epoch: bool,
     /// The committed offset at the last purge of the repartition topics. The next one deletes the records below it.
     pub(crate) purgeable: i64,
     /// Whether the consumer has fetched all records that are currently available in this partition.
@@ -190,6 +192,7 @@ impl InputPartition {
             next: position,
             fetch_position: position,
             committed,
+            has_committed_epoch: false,
             purgeable: 0,
             is_fully_fetched: false,
             is_paused: false,
@@ -225,6 +228,10 @@ pub(crate) struct ActiveTask {
     pub(crate) changelog_end_offsets: BTreeMap<usize, Offset>,
     /// The last record sent to each changelog since the last commit.
     pub(crate) last_changelog_deliveries: BTreeMap<usize, Delivery>,
+    /// For each windowed store's changelog, the time before which the committed state has no rows.
+    pub(crate) expired_windows: BTreeMap<usize, Timestamp>,
+    /// `expired_windows` at the last purge. The next one deletes the changelog records before these times.
+    pub(crate) purgeable_windows: BTreeMap<usize, Timestamp>,
     /// Whether the task has processed anything since the last commit.
     pub(crate) is_dirty: bool,
     /// Records that could not be decoded or processed and have not been handled yet.
@@ -248,6 +255,8 @@ impl ActiveTask {
             queue: PartitionGroup::default(),
             changelog_end_offsets,
             last_changelog_deliveries: BTreeMap::new(),
+            expired_windows: BTreeMap::new(),
+            purgeable_windows: BTreeMap::new(),
             is_dirty: false,
             dead_letters: Vec::new(),
             keeps_late_records: false,
@@ -526,6 +535,7 @@ impl ActiveTask {
         let end_offsets = &self.changelog_end_offsets;
         self.task
             .commit(|changelog| end_offsets.get(&changelog).copied().unwrap_or_default());
+        self.expired_windows.extend(self.task.expired_windows());
 
         for input in &mut self.inputs {
             input.committed = input.committable_offset();

@@ -77,6 +77,23 @@ pub enum Error {
          or reset the group's offsets"
     )]
     RecordsLost(client::Error),
+    /// An unclean election has removed records that the application had read.
+    #[error(
+        "{topic}-{partition} has lost the records from offset {end_offset} on, which the application had already \
+         processed; reset the application, or continue by setting auto.offset.reset or resetting the group's offsets"
+    )]
+    SourceTruncated {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: i32,
+        /// The first offset at which the log differs from what was read.
+        end_offset: i64,
+    },
+    /// The topics that the application writes do not match its committed offsets. See
+    /// [`StreamsOptions::output_check`](crate::StreamsOptions::output_check).
+    #[error("{0}; reset the application")]
+    OutputMismatch(String),
     /// The cluster's topics do not match the topology, or the configuration is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -105,6 +122,15 @@ impl Error {
                 cause: Discontinuity::TopicRecreated { .. },
                 ..
             } => Error::SourceRecreated { topic },
+            client::Error::PositionLost {
+                topic,
+                partition,
+                cause: Discontinuity::Truncated { end_offset, .. },
+            } => Error::SourceTruncated {
+                topic,
+                partition,
+                end_offset,
+            },
             error if error.code() == Some(ErrorCode::OffsetOutOfRange) => Error::RecordsLost(error),
             error => Error::Client(error),
         }

@@ -16,6 +16,11 @@ const CLOCK_ENTRY_PREFIX: &str = "t";
 /// The name of the metadata entry that stores how many operator timestamps the task has. If the stored count is not the
 /// expected one, the metadata was written by a different topology.
 const CLOCK_COUNT_ENTRY_NAME: &str = "clocks";
+/// The prefix of the entry whose name holds a receipt. Its value is the offset with which the receipt was committed.
+const RECEIPT_ENTRY_PREFIX: &str = "receipt";
+/// The position of the number of entries, after the version and the stream time.
+const ENTRY_COUNT_POSITION: usize = 9;
+
 /// The value of a timestamp that is not known.
 pub(crate) const NO_CLOCK: i64 = -1;
 
@@ -37,9 +42,7 @@ pub(crate) fn encode_clocks(clocks: &[i64]) -> String {
     bytes.extend_from_slice(&stream_time.to_be_bytes());
     bytes.extend_from_slice(&(entries.len() as i32).to_be_bytes());
     for (name, value) in entries {
-        bytes.extend_from_slice(&(name.len() as i32).to_be_bytes());
-        bytes.extend_from_slice(name.as_bytes());
-        bytes.extend_from_slice(&value.to_be_bytes());
+        put_named_value(&mut bytes, &name, value);
     }
 
     STANDARD.encode(bytes)
@@ -74,6 +77,39 @@ pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
     }
 
     clocks
+}
+
+/// Adds a receipt of [`crate::output_check`] to the result of [`encode_clocks`], which is committed with `offset`.
+pub(crate) fn with_receipt(metadata: &str, offset: i64, receipt: &str) -> String {
+    let mut bytes = STANDARD
+        .decode(metadata)
+        .expect("encoded clocks should be Base64");
+
+    let count = bytes[ENTRY_COUNT_POSITION..]
+        .first_chunk_mut()
+        .expect("encoded clocks should have a number of entries");
+    *count = (i32::from_be_bytes(*count) + 1).to_be_bytes();
+
+    let name = format!("{RECEIPT_ENTRY_PREFIX}{receipt}");
+    put_named_value(&mut bytes, &name, offset);
+    STANDARD.encode(bytes)
+}
+
+/// Returns the offset and the receipt that [`with_receipt`] has added, if any.
+pub(crate) fn decode_receipt(metadata: &str) -> Option<(i64, String)> {
+    let bytes = STANDARD.decode(metadata).ok()?;
+    let mut entries = decode_named_values(bytes.get(ENTRY_COUNT_POSITION..)?).into_iter();
+
+    entries.find_map(|(name, offset)| {
+        let receipt = name.strip_prefix(RECEIPT_ENTRY_PREFIX)?;
+        Some((offset, receipt.to_owned()))
+    })
+}
+
+fn put_named_value(bytes: &mut Vec<u8>, name: &str, value: i64) {
+    bytes.extend_from_slice(&(name.len() as i32).to_be_bytes());
+    bytes.extend_from_slice(name.as_bytes());
+    bytes.extend_from_slice(&value.to_be_bytes());
 }
 
 /// Decodes the list of name-value entries, stopping at the first corrupt one.

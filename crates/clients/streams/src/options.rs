@@ -3,6 +3,7 @@
 use crate::dead_letters::{DeadLetterOptions, ErrorPolicy};
 use crate::error::Error;
 use crate::memory::{self, MemoryBudget};
+use crate::output_check::SinkWriters;
 use crate::shared_state_dir::SharedStateDir;
 use client::ClientSecurity;
 use client::{ClientOptions, Isolation, Start};
@@ -93,6 +94,10 @@ pub struct StreamsOptions {
     /// The application does not start if a source topic has been created again since. Otherwise it relies on the IDs
     /// in its state directory, and records none in a [`SharedStateDir`].
     pub original_topic_ids: BTreeMap<String, client::Uuid>,
+    /// If set, the application stops with [`Error::OutputMismatch`] when its internal topics or sinks have lost
+    /// records, or are ahead of its offsets. It then creates no sinks. Requires [`ProcessingGuarantee::ExactlyOnce`],
+    /// and costs a round trip per commit. Default: `None`.
+    pub output_check: Option<SinkWriters>,
     /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics, and how long
     /// a sink's partitioner can be given an old partition count.
     pub metadata_max_age: Duration,
@@ -156,6 +161,7 @@ impl Default for StreamsOptions {
             enforced_topic_configs: BTreeMap::new(),
             start: None,
             original_topic_ids: BTreeMap::new(),
+            output_check: None,
             metadata_max_age: Duration::from_secs(10),
             session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,
@@ -225,6 +231,11 @@ impl StreamsOptions {
 
     /// Rejects invalid options.
     pub(crate) fn validate(&self) -> Result<(), Error> {
+        if self.output_check.is_some() && self.guarantee == ProcessingGuarantee::AtLeastOnce {
+            let message = "output_check needs exactly-once processing; unset it, or change processing.guarantee";
+            return Err(Error::Invalid(message.to_owned()));
+        }
+
         if self.memory_bytes_max < memory::BYTES_MIN {
             let configured = self.memory_bytes_max;
             let least = memory::BYTES_MIN;

@@ -9,7 +9,7 @@ use streams_dsl::{StoreKind, Subtopology, Topology};
 
 /// Extra changelog retention that Kafka Streams adds for window stores
 /// (`windowstore.changelog.additional.retention.ms`).
-const EXTRA_CHANGELOG_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
+pub(crate) const EXTRA_CHANGELOG_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// A repartition or changelog topic created for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub(crate) struct InternalTopic {
     pub(crate) name: Arc<str>,
     pub(crate) partitions: i32,
     pub(crate) configs: BTreeMap<&'static str, String>,
+    /// Whether the topic is the changelog of a windowed store.
+    pub(crate) has_windows: bool,
 }
 
 impl InternalTopic {
@@ -63,6 +65,7 @@ impl ResolvedTopology {
                     name: topology.topics()[topic].clone(),
                     partitions,
                     configs: repartition_configs(),
+                    has_windows: false,
                 });
             }
         }
@@ -85,6 +88,7 @@ impl ResolvedTopology {
                     name: topology.topics()[store.changelog].clone(),
                     partitions: task_count,
                     configs: changelog_configs(store.kind),
+                    has_windows: matches!(store.kind, StoreKind::Windowed { .. }),
                 });
                 subtopology_by_changelog.insert(store.changelog, id);
             }

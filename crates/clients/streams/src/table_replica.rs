@@ -110,8 +110,8 @@ impl TableReplica {
     ///
     /// # Errors
     ///
-    /// Fails if the topic can no longer be read. After [`Error::SourceRecreated`] or [`Error::RecordsLost`], the
-    /// replica must be replaced. After any other error, you can call this function again.
+    /// Fails if the topic can no longer be read. After [`Error::SourceRecreated`], [`Error::SourceTruncated`] or
+    /// [`Error::RecordsLost`], the replica must be replaced. After any other error, you can call this function again.
     pub async fn replicate(&self, client: &Client) -> Result<Infallible, Error> {
         if client.refresh_topic(&self.topic, false).await?.id != self.topic_id {
             return Err(Error::source_recreated(&self.topic));

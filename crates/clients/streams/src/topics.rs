@@ -11,6 +11,9 @@ use types::{CollectMap, ErrorCode, Uuid};
 /// The topic config that limits how far a record's timestamp may be ahead of the broker's clock.
 pub(crate) const TIMESTAMP_LIMIT_CONFIG: &str = "message.timestamp.after.max.ms";
 
+const RETENTION_CONFIG: &str = "retention.ms";
+const UNLIMITED_RETENTION: &str = "-1";
+
 /// Creates the topics that are missing from `known`. Returns each topic's [`history_id`].
 ///
 /// # Errors
@@ -40,6 +43,16 @@ pub(crate) async fn ensure_topics(
         }
 
         enforce_configs(admin, &topic.name, options).await?;
+
+        // An application that checks its output cannot take turns with Kafka Streams, which needs the retention.
+        if options.output_check.is_some()
+            && is_purged_changelog(topic, options)
+            && let Err(error) = lift_retention(admin, topic).await
+        {
+            let topic = &topic.name;
+            tracing::warn!(%topic, %error, "failed to set retention.ms=-1; windows over old events may be lost");
+        }
+
         ids.insert(topic.name.clone(), history_id(&found));
     }
     Ok(ids)
@@ -49,6 +62,31 @@ pub(crate) async fn ensure_topics(
 /// created again, and after a failover or failback, which keep the topic ID but reuse offsets.
 fn history_id(topic: &TopicMetadata) -> Uuid {
     Uuid(topic.id.0 ^ u128::from(topic.generation()))
+}
+
+/// Returns whether `topic` is a changelog from which only the application deletes windows. With the retention that
+/// Kafka Streams sets, the broker deletes open windows if their events are old.
+fn is_purged_changelog(topic: &InternalTopic, options: &StreamsOptions) -> bool {
+    topic.has_windows && !options.topic_configs.contains_key(RETENTION_CONFIG)
+}
+
+/// Removes the retention with which an earlier release has created a changelog. Keeps one that an operator has set.
+async fn lift_retention(admin: &Admin, topic: &InternalTopic) -> Result<(), client::Error> {
+    let mut retentions = admin
+        .describe_topic_config(&[&topic.name], RETENTION_CONFIG)
+        .await?;
+    if retentions.remove(&*topic.name).as_ref() != topic.configs.get(RETENTION_CONFIG) {
+        return Ok(());
+    }
+
+    let change = (
+        RETENTION_CONFIG.to_owned(),
+        Some(UNLIMITED_RETENTION.to_owned()),
+    );
+    let resource = ConfigResource::Topic(topic.name.to_string());
+    admin
+        .alter_configs(&resource, &BTreeMap::from([change]))
+        .await
 }
 
 /// Sets [`StreamsOptions::enforced_topic_configs`] on a topic.
@@ -74,12 +112,17 @@ async fn create_internal_topic(
     options: &StreamsOptions,
     source_factor: Option<i16>,
 ) -> Result<TopicMetadata, Error> {
+    let mut configs = topic.configs_with_overrides(&options.topic_configs);
+    if is_purged_changelog(topic, options) {
+        configs.insert(RETENTION_CONFIG.to_owned(), UNLIMITED_RETENTION.to_owned());
+    }
+
     let new = NewTopic {
         name: topic.name.to_string(),
         partitions: Some(topic.partitions),
         replication_factor: options.replication_factor,
         assignments: BTreeMap::new(),
-        configs: topic.configs_with_overrides(&options.topic_configs),
+        configs,
     };
 
     if options.accepts_future_timestamps {

@@ -14,6 +14,7 @@ pub(crate) mod global_tables;
 pub(crate) mod handle;
 mod membership;
 mod open;
+mod purge;
 pub(crate) mod query_channel;
 pub(crate) mod remote_queries;
 mod restore;
@@ -27,6 +28,7 @@ mod timestamp_limits;
 use crate::active_task::ActiveTasks;
 use crate::active_task::{ActiveTask, PENDING_OUTPUT_BYTES_MAX};
 use crate::error::Error;
+use crate::output_check::OutputTracker;
 use crate::task_id::TaskId;
 use crate::time;
 use crate::worker::shared_state::SharedAppState;
@@ -95,12 +97,14 @@ pub(crate) struct Worker {
     failure_tracker: FailureTracker,
     paused_rx: watch::Receiver<bool>,
     last_committed_at: Option<Instant>,
-    repartition_purged_at: Instant,
+    purged_at: Instant,
     stores_flushed_at: Instant,
     /// `None` unless a task of the application waits for a watermark.
     event_time: Option<Box<event_time::EventTimeProgress>>,
     timestamp_limits: timestamp_limits::TimestampLimits,
     sink_topics: sink_topics::SinkTopics,
+    /// `None` unless the thread has tasks and the application checks its output.
+    output: Option<OutputTracker>,
 }
 
 impl Worker {
@@ -143,11 +147,12 @@ impl Worker {
             failure_tracker: FailureTracker::new(&shared.options.failed),
             paused_rx: shared.paused_rx.clone(),
             last_committed_at: None,
-            repartition_purged_at: Instant::now(),
+            purged_at: Instant::now(),
             stores_flushed_at: Instant::now(),
             event_time: None,
             timestamp_limits: timestamp_limits::TimestampLimits::default(),
             sink_topics: sink_topics::SinkTopics::default(),
+            output: None,
             shared,
             thread_index,
             client,
@@ -233,6 +238,7 @@ impl Worker {
             .retain(|task| !self.tasks.contains_key(task));
         self.tasks.clear();
         self.standbys.clear();
+        self.output = None;
     }
 
     /// Joins the group and processes the assigned tasks until the next rebalance.
@@ -422,6 +428,7 @@ impl Worker {
     /// Processes all records that are ready, and commits when due.
     async fn process_ready(&mut self) -> Result<(), Error> {
         self.mark_inputs_at_end();
+        self.mark_tasks_with_new_epochs();
 
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();
         loop {
@@ -442,7 +449,7 @@ impl Worker {
         }
 
         self.pause_full_inputs();
-        self.purge_repartition_topics();
+        self.purge_internal_topics();
         Ok(())
     }
 
@@ -500,6 +507,24 @@ impl Worker {
                     (Some(position), Some(end_offset)) => end_offset >= 0 && position >= end_offset,
                     _ => false,
                 };
+            }
+        }
+    }
+
+    /// Makes a task commit once it knows the leader epoch of an offset that was committed without one.
+    fn mark_tasks_with_new_epochs(&mut self) {
+        for task in self.tasks.values_mut() {
+            let partition = task.id.partition;
+
+            for input in task
+                .inputs
+                .iter_mut()
+                .filter(|input| !input.has_committed_epoch)
+            {
+                let read = self.consumer.read_position(&input.name, partition);
+
+                input.has_committed_epoch = read.is_some_and(|read| read.leader_epoch >= 0);
+                task.is_dirty |= input.has_committed_epoch;
             }
         }
     }

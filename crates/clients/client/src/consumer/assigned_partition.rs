@@ -64,11 +64,13 @@ impl LogEnds {
 
 /// A position, and what is known of the log that it belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadPosition {
-    pub(crate) offset: i64,
+pub struct ReadPosition {
+    /// The next offset to read.
+    pub offset: i64,
     /// The leader epoch of the last batch that was read, or -1.
-    pub(crate) leader_epoch: i32,
-    pub(crate) topic_id: Option<Uuid>,
+    pub leader_epoch: i32,
+    /// The ID of the topic, if it is known.
+    pub topic_id: Option<Uuid>,
 }
 
 pub(super) struct AssignedPartition {

@@ -81,6 +81,12 @@ impl Delivery {
         Some((Ok(RecordMetadata { partition, offset }), *at))
     }
 
+    /// Returns the partition to which the record is sent.
+    #[must_use]
+    pub fn partition(&self) -> i32 {
+        self.partition
+    }
+
     /// Returns whether both records were added to the same batch. They share an outcome unless that batch is split.
     #[must_use]
     pub fn is_same_batch(&self, other: &Delivery) -> bool {

@@ -469,6 +469,13 @@ impl SegmentedStore {
         let floor = self.segment_prefix(retained_from.min(needed));
         context.store_at_mut(self.store).delete_below(&floor);
     }
+
+    /// Returns the time before which all rows have expired, given the floor below which the store has deleted its keys.
+    pub(crate) fn expired_before(self, floor: &[u8]) -> Option<Timestamp> {
+        let segment = i64::from_be_bytes(*floor.first_chunk()?);
+
+        Some(Timestamp(self.segment_start(segment)))
+    }
 }
 
 /// Splits a row's key into record key, timestamp and suffix.

@@ -49,7 +49,8 @@ impl SharedAppState {
             buffer_bytes,
             request_bytes_max: self.options.request_bytes_max,
             on_failure: FailurePolicy::Stop,
-            auto_create_topics: !self.topology.has_dynamic_sink(),
+            auto_create_topics: !self.topology.has_dynamic_sink()
+                && self.options.output_check.is_none(),
             ..ProducerOptions::default()
         };
         Ok(Producer::new(client.clone(), options).await?)
@@ -157,6 +158,12 @@ impl Worker {
                 timestamp_ms: Some(timestamp.0),
             };
             let delivery = self.producer.send(topic, &to_send).await?;
+
+            if let Some(output) = &mut self.output
+                && record.dynamic_topic.is_none()
+            {
+                output.on_sent(record.topic, &delivery);
+            }
 
             // After the commit, the offset of this delivery tells the store how far its changelog reaches.
             if changelogs.contains_key(&record.topic) {
@@ -384,13 +391,19 @@ impl Worker {
 
     /// Commits the input offsets of `tasks`, atomically with their output or after it, as the guarantee requires.
     async fn commit_to_cluster(&mut self, tasks: &[TaskId]) -> Result<(), Error> {
-        let offsets = self.offsets_to_commit(tasks);
+        let mut offsets = self.offsets_to_commit(tasks);
         let member = self.membership.metadata(&self.shared);
 
         match self.shared.options.guarantee {
             ProcessingGuarantee::ExactlyOnce => {
                 // A task that has sent no output has not opened a transaction, but its offsets need one.
                 self.begin_txn_if_needed()?;
+
+                if let Some(output) = &mut self.output {
+                    self.producer.flush().await?;
+                    output.add_receipt(self.shared.topology.topics(), &mut offsets)?;
+                }
+
                 self.producer.commit_offsets(&member, &offsets).await?;
                 self.producer.commit().await?;
                 self.limit_next_txn_if_slow();
@@ -414,49 +427,17 @@ impl Worker {
         for task in tasks.iter().filter_map(|id| self.tasks.get(id)) {
             let metadata = offset_metadata::encode_clocks(task.task.clocks());
             for input in &task.inputs {
+                // The consumer may have read on into a later epoch, whose end also reveals a truncation (KIP-320).
+                let read = self.consumer.read_position(&input.name, task.id.partition);
+
                 let committed = CommittedOffset {
                     offset: input.committable_offset(),
-                    leader_epoch: -1,
+                    leader_epoch: read.map_or(-1, |read| read.leader_epoch),
                     metadata: metadata.clone(),
                 };
                 offsets.insert((input.name.to_string(), task.id.partition), committed);
             }
         }
         offsets
-    }
-
-    /// Periodically deletes processed records from the repartition topics, in the background.
-    ///
-    /// Records are deleted only up to the committed offsets, because the application resumes there after a restart. The
-    /// consumer's position would not be a safe limit: skipping transaction markers and aborted records can move it past
-    /// the committed offset without triggering a commit.
-    ///
-    /// A record also stays for one interval after its commit, so that a mirror that lags by less than that copies it.
-    /// Such a mirror fails over to earlier offsets, from which the application needs the record again.
-    pub(super) fn purge_repartition_topics(&mut self) {
-        if self.repartition_purged_at.elapsed() < self.shared.options.purge_interval {
-            return;
-        }
-        self.repartition_purged_at = Instant::now();
-
-        let mut processed = Vec::new();
-        for task in self.tasks.values_mut() {
-            for input in &mut task.inputs {
-                let offset = std::mem::replace(&mut input.purgeable, input.committed);
-
-                if offset > 0 && self.shared.topology.is_internal(input.topic) {
-                    processed.push((input.name.clone(), task.id.partition, offset));
-                }
-            }
-        }
-
-        let admin = Admin::new(self.client.clone());
-        tokio::task::spawn_local(async move {
-            for (topic, partition, offset) in processed {
-                if let Err(error) = admin.delete_records(&topic, partition, offset).await {
-                    tracing::warn!(%topic, partition, %error, "failed to purge a repartition topic; will retry");
-                }
-            }
-        });
     }
 }

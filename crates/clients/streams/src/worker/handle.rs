@@ -3,10 +3,11 @@
 use crate::app_state::{AppState, StateTracker};
 use crate::error::Error;
 use crate::metrics::{MetricCounters, Metrics};
+use crate::output_check::OutputTracker;
 use crate::task_id::TaskId;
 use crate::worker::query_channel::RemoteQuery;
 use crate::worker::shared_state::SharedAppState;
-use client::partition_for_key;
+use client::{Client, partition_for_key};
 use parking_lot::Mutex;
 use std::borrow::Cow;
 use std::ops::{RangeBounds, RangeInclusive};
@@ -123,6 +124,22 @@ impl Handle {
             self.try_running_app()
                 .map_or(0, |shared| shared.running_tasks.lock().len()),
         )
+    }
+
+    /// Repeats the [output check](crate::StreamsOptions::output_check), which otherwise runs only when tasks are
+    /// assigned and records are written. Does nothing if the application has none or is not running.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::OutputMismatch`] if the check fails, or the error of a request.
+    pub async fn check_output(&self, client: &Client) -> Result<(), Error> {
+        if let Some(shared) = self.try_running_app()
+            && let Some(sink_writers) = shared.options.output_check
+        {
+            OutputTracker::audit(client, &shared, sink_writers).await?;
+        }
+
+        Ok(())
     }
 
     fn try_running_app(&self) -> Option<Arc<SharedAppState>> {

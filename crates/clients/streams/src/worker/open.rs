@@ -4,9 +4,10 @@ use super::Worker;
 use super::membership::ThreadAssignment;
 use crate::active_task::{ActiveTask, InputPartition};
 use crate::error::Error;
+use crate::output_check::OutputTracker;
 use crate::task_id::TaskId;
 use crate::{assignor, offset_metadata};
-use client::{Admin, Assignment, CommittedOffset, Isolation, Start, TopicPartition};
+use client::{Admin, Assignment, CommittedOffset, Isolation, ReadPosition, Start, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams_dsl::{StateStore, Task};
@@ -41,6 +42,13 @@ impl Worker {
         self.shared
             .resolved_topology
             .check_added_partitions(&self.shared.topology, &tasks)?;
+
+        if let Some(sink_writers) = self.shared.options.output_check
+            && !tasks.is_empty()
+        {
+            let audit = OutputTracker::audit(&self.client, &self.shared, sink_writers);
+            self.output = Some(audit.await?);
+        }
 
         // Fetching the committed offsets waits for transactions that other members left open, because the offsets are
         // not final until those transactions end.
@@ -92,6 +100,10 @@ impl Worker {
             let is_source = !self.shared.topology.is_internal(input.topic);
             is_source && !committed.contains_key(&(input.name.to_string(), id.partition))
         });
+        task.is_dirty |= self
+            .output
+            .as_ref()
+            .is_some_and(OutputTracker::needs_commit);
 
         Ok(task)
     }
@@ -179,7 +191,8 @@ impl Worker {
         committed: &CommittedOffsets,
     ) -> Result<Vec<InputPartition>, Error> {
         let mut inputs = Vec::new();
-        for &topic in &self.shared.resolved_topology.subtopologies[id.subtopology].sources {
+        let shared = Arc::clone(&self.shared);
+        for &topic in &shared.resolved_topology.subtopologies[id.subtopology].sources {
             let name = self.shared.topology.topics()[topic].clone();
             let described = self.client.refresh_topic(&name, false).await?;
             self.shared.source_topic_ids.check_id(&name, described.id)?;
@@ -191,25 +204,42 @@ impl Worker {
                 continue;
             }
 
-            let committed_offset = committed
-                .get(&(name.to_string(), id.partition))
-                .map(|commit| commit.offset);
-            let start = match committed_offset {
-                Some(offset) => Start::Offset(offset),
-                // Skipping records of a repartition topic would lose results, so `start` does not apply to it.
-                None if self.shared.topology.is_internal(topic) => Start::Earliest,
-                None => self.shared.options.start.unwrap_or(Start::Earliest),
-            };
-
-            let position = self.consumer.assign(&name, id.partition, start).await?;
-            inputs.push(InputPartition::new(
-                topic,
-                name,
-                position,
-                committed_offset.unwrap_or(0),
-            ));
+            let commit = committed.get(&(name.to_string(), id.partition));
+            inputs.push(self.assign_input(topic, id.partition, commit).await?);
         }
         Ok(inputs)
+    }
+
+    /// Starts reading one input partition after `commit`, or where the application starts if there is none.
+    async fn assign_input(
+        &mut self,
+        topic: usize,
+        partition: i32,
+        commit: Option<&CommittedOffset>,
+    ) -> Result<InputPartition, Error> {
+        let name = self.shared.topology.topics()[topic].clone();
+
+        let Some(commit) = commit else {
+            // Skipping records of a repartition topic would lose results, so `start` does not apply to it.
+            let start = match self.shared.options.start {
+                Some(start) if !self.shared.topology.is_internal(topic) => start,
+                _ => Start::Earliest,
+            };
+            let position = self.consumer.assign(&name, partition, start).await?;
+            return Ok(InputPartition::new(topic, name, position, 0));
+        };
+
+        // With the leader epoch, the first fetch notices if an unclean election has replaced records that were read.
+        let position = ReadPosition {
+            offset: commit.offset,
+            leader_epoch: commit.leader_epoch,
+            topic_id: None,
+        };
+        self.consumer.assign_at(&name, partition, position);
+
+        let mut input = InputPartition::new(topic, name, commit.offset, commit.offset);
+        input.has_committed_epoch = commit.leader_epoch >= 0;
+        Ok(input)
     }
 
     /// Returns the operator timestamps, such as the stream time, that were stored in the metadata of the task's

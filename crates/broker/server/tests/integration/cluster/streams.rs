@@ -2,6 +2,7 @@
 //! failures.
 
 mod lost_input;
+mod lost_output;
 mod queries;
 mod sinks;
 

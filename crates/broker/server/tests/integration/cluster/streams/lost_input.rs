@@ -10,7 +10,10 @@ use streams::{App, Error, SharedStateDir, StreamsOptions, TableReplica};
 use test_util::TempDir;
 
 /// Runs the word count until `stop` completes or the application fails.
-async fn run(options: StreamsOptions, stop: impl Future<Output = ()>) -> Result<(), Error> {
+pub(super) async fn run(
+    options: StreamsOptions,
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
     let app = App::new("words", count_words(usize::MAX), options);
     let running = app.expect("the topology should be valid").run_until(stop);
 
