@@ -15,12 +15,12 @@ use std::ops::{Bound, ControlFlow};
 
 /// The state of each key.
 const VERSIONS_TABLE: u16 = 0;
-/// The keys that have only tombstones, by the time at which they can be forgotten.
+/// The keys that were deleted recently, by time. This index is only a part of the stored format.
 const EXPIRY_TABLE: u16 = 1;
 
-/// How long a deleted key is remembered, so that an older record from another partition cannot revive it. This is
-/// Kafka's default `delete.retention.ms`, after which compaction lets that happen to bounded queries too.
-const TOMBSTONE_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
+/// How long a deleted key stays in the index. Its state stays forever, because an older record from another partition
+/// may arrive at any time, and must not revive it.
+const INDEX_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
 
 // The positions of the columns that follow the selected ones. See `sql_batch::SourceBatchBuilder::new`.
 const KEY_COLUMN: usize = 0;
@@ -48,7 +48,7 @@ struct Version<'a> {
 /// The state of a key.
 #[derive(Default)]
 struct KeyState<'a> {
-    /// If all versions are tombstones, the time at which the key can be forgotten. Otherwise 0.
+    /// If all versions are tombstones, the time at which the key leaves the index. Otherwise 0.
     expires_at_ms: i64,
     versions: Vec<Version<'a>>,
 }
@@ -58,44 +58,30 @@ impl Table {
         Table { id, types }
     }
 
-    /// Forgets up to `limit` keys that were deleted long ago.
-    fn forget_deleted_keys(
-        &self,
-        store: &mut dyn Store,
-        now_ms: i64,
-        limit: usize,
-    ) -> RunResult<()> {
+    /// Removes up to `limit` keys that were deleted long ago from the index.
+    fn trim_index(&self, store: &mut dyn Store, now_ms: i64, limit: usize) {
         let start = self.id.key(EXPIRY_TABLE, &[]);
         let end = self.expiry_key(now_ms, &[]);
 
         let mut expired = Vec::new();
-        store.scan(Bound::Included(&start), &mut |expiry_key, key| {
+        store.scan(Bound::Included(&start), &mut |expiry_key, _| {
             if *expiry_key >= *end || expired.len() == limit {
                 return ControlFlow::Break(());
             }
-            expired.push((expiry_key.to_vec(), key.to_vec()));
+            expired.push(expiry_key.to_vec());
             ControlFlow::Continue(())
         });
 
-        for (expiry_key, key) in expired {
+        for expiry_key in expired {
             store.put(&expiry_key, None);
-
-            // The key may have been written again since. Its expiry is then later, or 0 if it has a row.
-            let stored = store.get(&key).unwrap_or_default().into_owned();
-            let expires_at_ms = KeyState::decode(&stored)?.expires_at_ms;
-            if expires_at_ms > 0 && expires_at_ms < now_ms {
-                store.put(&key, None);
-            }
         }
-        Ok(())
     }
 
-    /// Stores the state of `key`, and schedules its expiry if no partition has a row for it.
+    /// Stores the state of `key`, and adds it to the index if no partition has a row for it.
     fn save(&self, key: &[u8], state: &mut KeyState<'_>, context: &mut Context<'_>) {
-        // A deleted key is kept for a while, so that an older record from another partition cannot revive it.
         state.expires_at_ms = 0;
         if state.versions.iter().all(|version| version.row.is_none()) {
-            state.expires_at_ms = context.now_ms + TOMBSTONE_RETENTION_MS;
+            state.expires_at_ms = context.now_ms + INDEX_RETENTION_MS;
             context
                 .store
                 .put(&self.expiry_key(state.expires_at_ms, key), Some(key));
@@ -157,8 +143,8 @@ impl Operator for Table {
             }
         }
 
-        // Forgetting more keys than a batch can delete keeps their number bounded.
-        self.forget_deleted_keys(context.store, context.now_ms, 2 * records.len())?;
+        // Removing more keys than a batch can delete keeps their number bounded.
+        self.trim_index(context.store, context.now_ms, 2 * records.len());
 
         emit(changes.take()?, context)
     }

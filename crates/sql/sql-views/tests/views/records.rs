@@ -1,6 +1,8 @@
 //! The records of a view, as a Kafka consumer sees them.
 
 use crate::fixture::Fixture;
+use std::time::Duration;
+use streams_dsl::{PartitionId, TestRecord, Timestamp};
 
 /// Returns `key=value` for each record of the view, with a `+` after it if it has a header.
 fn records_of(statement: &str, writes: &[(&str, &str, Option<&str>)]) -> Vec<String> {
@@ -62,4 +64,36 @@ fn only_a_row_that_its_columns_cannot_hold_has_a_header() {
 
     let records = records_of("v AS SELECT s::timestamptz AS at FROM e", &writes);
     assert_eq!(records, [r#"-={"AT":2}"#, r#"-={"AT":2}+"#]);
+}
+
+#[test]
+fn older_record_of_another_partition_never_revives_a_deleted_key() {
+    let mut fixture = Fixture::new();
+    fixture.create("v AS SELECT id, n FROM t");
+    let driver = &mut fixture.view("V").driver;
+
+    let record = |timestamp_ms, key: &str, value: Option<&str>| TestRecord {
+        timestamp: Timestamp(timestamp_ms),
+        key: Some(key.into()),
+        value: value.map(Vec::from),
+        ..TestRecord::default()
+    };
+    let row = Some(r#"{"n": 1}"#);
+
+    for (partition, record) in [
+        (0, record(20, "1", None)),
+        (0, record(30, "2", row)),
+        (1, record(10, "1", row)),
+    ] {
+        driver
+            .pipe_record_to("t", PartitionId(partition), record)
+            .unwrap();
+        driver.advance_wall_clock(Duration::from_hours(72)).unwrap();
+    }
+
+    let keys = driver
+        .read_records("V")
+        .into_iter()
+        .map(|record| record.key);
+    assert_eq!(Vec::from_iter(keys), [Some(b"2".to_vec())]);
 }
