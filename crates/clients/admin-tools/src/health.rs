@@ -8,6 +8,7 @@ mod missing_brokers;
 mod partitions;
 mod problem;
 mod queries;
+mod sql;
 
 use client::{Admin, BrokerNode, ChannelError, Error, QuorumDescription, QuorumReplica};
 use partitions::ClusterFacts;
@@ -205,8 +206,9 @@ async fn stale_broker_problems(
         .collect()
 }
 
-/// Like [`check_health`], with advisory problems, a lack of brokers, and the problems of mirrors. The latter often
-/// originate in another cluster, so they belong in a report, but should not block an operation such as a resize.
+/// Like [`check_health`], with advisory problems, a lack of brokers, failed SQL queries, and the problems of
+/// mirrors. The latter often originate in another cluster, so they belong in a report, but should not block an
+/// operation such as a resize.
 ///
 /// # Errors
 /// Fails if no broker responds.
@@ -227,6 +229,14 @@ pub async fn check_health_with_mirrors(admin: &Admin) -> Result<ClusterHealth, E
     health
         .problems
         .extend(mirrors.iter().flat_map(mirrors::diagnose));
+
+    // The leader of the quorum is always caught up, so its timestamp is the cluster's time.
+    let voters = health.quorum.iter().flat_map(|quorum| &quorum.voters);
+    if let Some(now_ms) = voters.map(|voter| voter.last_caught_up_ms).max() {
+        let failed_queries = sql::diagnose(admin.client(), now_ms).await;
+        health.problems.extend(failed_queries);
+    }
+
     health.problems.sort_by_key(|problem| problem.severity);
     Ok(health)
 }

@@ -14,7 +14,7 @@ pub enum HealthSeverity {
     Degraded,
     /// Clients are served, and a replica is catching up without help.
     Recovering,
-    /// Nothing is wrong yet, but will be without action, as when a certificate expires soon.
+    /// The cluster works, but something needs action, such as a certificate that expires soon or a failed SQL query.
     Advisory,
 }
 
