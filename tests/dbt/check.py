@@ -122,6 +122,11 @@ def check_runs(project):
     project.cursor.execute("INSERT INTO orders VALUES ('bob', 10)")
     project.expect_models([("LAGOS", 16), ("ULM", 24)], [("Lagos", 16), ("Ulm", 24)])
 
+    queries = project.rows("SHOW QUERIES")
+    project.dbt("run")
+    expect("the queries after an unchanged run", project.rows("SHOW QUERIES"), queries)
+    project.expect_models([("LAGOS", 16), ("ULM", 24)], [("Lagos", 16), ("Ulm", 24)])
+
     project.dbt("run", "--vars", "min_price: 5")
     project.expect_models([("LAGOS", 16), ("ULM", 20)], [("Lagos", 16)])
 

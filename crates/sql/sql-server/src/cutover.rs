@@ -10,7 +10,7 @@
 //! A query has *moved* if the command topic's generation has grown since the query was created. See
 //! [`client::TopicMetadata::generation`].
 
-use crate::error::Error;
+use crate::error::{Error, RECREATE_QUERY_FIX};
 use crate::query_resources::internal_topics;
 use crate::stored_state::{COMMAND_TOPIC, StoredQuery};
 use crate::topics::has_committed_records;
@@ -20,10 +20,6 @@ use sql_planner::PersistentQuery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What to do about a query that lacks something from its earlier cluster.
-const INCOMPLETE_QUERY_FIX: &str = "DROP its result together with its topic (or TERMINATE an INSERT INTO query), and \
-                                    create it again";
-
 /// Whether a query may run now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Clearance {
@@ -31,7 +27,7 @@ pub(crate) enum Clearance {
     Run(Generations),
     /// A mirror keeps one of the query's topics read-only, for this reason.
     ReadOnly(String),
-    /// The query has moved without one of its topics, for this reason.
+    /// One of the query's topics has been deleted, or was not moved with it, for this reason.
     Incomplete(String),
 }
 
@@ -63,7 +59,8 @@ impl TopicOrigins {
 
         let mut names = BTreeSet::from([COMMAND_TOPIC]);
         for query in queries {
-            names.extend(gating_topics(query, catalog.generation()));
+            names.insert(&query.topic);
+            names.extend(query.topic_ids.keys().map(String::as_str));
         }
         let mut names = Vec::from_iter(names);
         let metadata = client.refresh_topics(&names).await?;
@@ -118,7 +115,7 @@ impl TopicOrigins {
             && let Some(problem) = self.find_missing_topic(query, &topics)
         {
             return Clearance::Incomplete(format!(
-                "the query comes from another cluster, but {problem}; {INCOMPLETE_QUERY_FIX}"
+                "the query comes from another cluster, but {problem}; {RECREATE_QUERY_FIX}"
             ));
         }
 
@@ -126,16 +123,55 @@ impl TopicOrigins {
         Clearance::Run(Generations { catalog, result })
     }
 
-    fn find_missing_topic(&self, query: &StoredQuery, topics: &BTreeSet<&str>) -> Option<String> {
-        let original_ids = query.original_topic_ids();
+    /// Returns the error of a query whose source or result topic has been deleted. A broker that lags gives the same
+    /// picture of a topic that has just been created.
+    pub(crate) fn find_deleted_topic(&self, query: &StoredQuery) -> Option<String> {
+        let sources = query.topic_ids.keys().filter(|name| **name != query.topic);
 
+        for name in sources.chain([&query.topic]) {
+            let what = match self.metadata.topics.get(name) {
+                None => "deleted",
+                Some(topic) if query.is_replaced(topic) => "deleted and created again",
+                Some(_) => continue,
+            };
+            let role = if *name == query.topic {
+                "result"
+            } else {
+                "source"
+            };
+
+            return Some(format!(
+                "{role} topic {name} was {what}; {RECREATE_QUERY_FIX}"
+            ));
+        }
+
+        None
+    }
+
+    /// Returns whether the query's result topic has been deleted and created again.
+    pub(crate) fn has_new_result(&self, query: &StoredQuery) -> bool {
+        let topic = self.metadata.topics.get(&query.topic);
+
+        topic.is_some_and(|topic| query.is_replaced(topic))
+    }
+
+    /// Returns a number that changes whenever a partition of the query's result topic gets a new leader.
+    pub(crate) fn result_leaderships(&self, query: &StoredQuery) -> i64 {
+        let topic = self.metadata.topics.get(&query.topic);
+        let partitions = topic.iter().flat_map(|topic| &topic.partitions);
+
+        partitions
+            .map(|partition| i64::from(partition.leader_epoch))
+            .sum()
+    }
+
+    fn find_missing_topic(&self, query: &StoredQuery, topics: &BTreeSet<&str>) -> Option<String> {
         for name in topics {
             let Some(topic) = self.metadata.topics.get(*name) else {
                 return Some(format!("topic {name} does not exist here"));
             };
 
-            let has_other_id = original_ids.get(*name).is_some_and(|id| *id != topic.id);
-            if has_other_id && topic.generation() == 0 {
+            if query.is_replaced(topic) {
                 return Some(format!("topic {name} is not a copy of its topic there"));
             }
         }
@@ -221,7 +257,7 @@ pub(crate) async fn check_progress_is_complete(
         };
 
         return Err(Error::other(format!(
-            "the query comes from another cluster, but {problem}; {INCOMPLETE_QUERY_FIX}"
+            "the query comes from another cluster, but {problem}; {RECREATE_QUERY_FIX}"
         )));
     }
 

@@ -12,24 +12,37 @@ use crate::registry::BuiltInRegistry;
 use crate::session::{EngineHandle, Session};
 use crate::shared_state::{CatchUpRequests, CommandResult, EngineRequest, SharedEngineState};
 use crate::statements::CommandTopic;
+use crate::stored_state::StoredQuery;
 use crate::threads::{CLIENT_ID, QueryThreadPool};
 use crate::time::now_millis;
 use crate::user_clients::{BrokerIdentity, UserClient, UserClients, channel_options};
-use client::Client;
+use client::{Admin, Client};
 use parking_lot::Mutex;
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::Catalog;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use streams::{SharedStateDir, StreamsOptions};
+use streams::{GroupProtocol, SharedStateDir, StreamsOptions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Maximum number of queued statements, and of statements in progress.
 const MAX_QUEUED_STATEMENTS: usize = 100;
+/// How long the tasks of a crashed engine stay unassigned, and their results stale. It exceeds the timeout of a query's
+/// transactions, so a thread that is busy for this long could not commit anyway.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a stopping engine waits for the others to take over its tasks. They notice within a heartbeat interval.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time between two attempts to compute a view again whose topic has been created again.
+const REBUILD_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The smallest memory budget of a persistent query, in bytes.
 const MIN_QUERY_MEMORY_BYTES: usize = 16 << 20;
 /// Timeouts for a transient query that is waiting for a topic's records.
@@ -249,6 +262,8 @@ fn persistent_query_options(
 ) -> StreamsOptions {
     let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
     options.shared_state_dir = Some(state_dir.clone());
+    options.group_protocol = GroupProtocol::Classic;
+    options.session_timeout = SESSION_TIMEOUT;
 
     // Give each query at most a sixteenth of the memory, so that several queries fit in a small container.
     let memory_share = usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
@@ -267,6 +282,7 @@ async fn run_engine_loop(
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut reconciler = Reconciler::new(queries, Arc::clone(&shared), clients.server.clone());
+    let admin = Admin::new(clients.server.clone());
     let statements = CommandTopic::new(clients.server, clients.users, shared);
     let work = execute_and_reconcile(&statements, &mut reconciler, &mut requests);
 
@@ -276,6 +292,39 @@ async fn run_engine_loop(
     }
     if let Err(error) = reconciler.queries.stop_all().await {
         tracing::info!(%error, "some queries were in a failed state when the engine stopped");
+    }
+
+    let groups = reconciler
+        .queries
+        .list()
+        .into_iter()
+        .map(|query| query.group);
+    let handover = wait_for_handover(&admin, groups.collect());
+    if !matches!(
+        tokio::time::timeout(HANDOVER_TIMEOUT, handover).await,
+        Ok(Ok(()))
+    ) {
+        tracing::warn!("stopping before the other SQL servers have taken over all queries");
+    }
+}
+
+/// Waits until `groups` have finished the rebalances that this engine has started by leaving them.
+///
+/// A coordinator stores a classic group only when a rebalance ends. If the broker of this node stopped earlier, the
+/// next coordinator would load the group with this engine's member, and wait a whole session timeout for it.
+async fn wait_for_handover(admin: &Admin, groups: BTreeSet<String>) -> Result<(), client::Error> {
+    if groups.is_empty() {
+        return Ok(());
+    }
+
+    let states = ["PreparingRebalance", "CompletingRebalance"].map(str::to_owned);
+    loop {
+        let rebalancing = admin.list_groups(&states, &[]).await?;
+        if !rebalancing.iter().any(|group| groups.contains(&group.id)) {
+            return Ok(());
+        }
+
+        tokio::time::sleep(HANDOVER_POLL_INTERVAL).await;
     }
 }
 
@@ -290,6 +339,7 @@ async fn execute_and_reconcile(
     let mut positions = statements.watch_position();
     let following = tokio::task::spawn_local(Rc::clone(statements).consume());
     let mut applying = JoinSet::new();
+    let mut rebuilding = JoinSet::new();
     let mut reconcile_at = Instant::now() + RECONCILE_INTERVAL;
 
     loop {
@@ -300,6 +350,12 @@ async fn execute_and_reconcile(
                     reconciler.reconcile().await;
                 }
                 reconcile_at = Instant::now() + RECONCILE_INTERVAL;
+
+                rebuilding.try_join_next();
+                let views = reconciler.views_to_rebuild();
+                if rebuilding.is_empty() && !views.is_empty() {
+                    rebuilding.spawn_local(rebuild_views(Rc::clone(statements), views.to_vec()));
+                }
             }
             moved = positions.changed() => {
                 if moved.is_err() {
@@ -333,6 +389,21 @@ async fn execute_and_reconcile(
     }
 
     following.abort();
+}
+
+/// Tries to compute `views` again, and waits until the next attempt is due. They stay failed unless it succeeds.
+async fn rebuild_views(statements: Rc<CommandTopic>, views: Vec<Arc<StoredQuery>>) {
+    for view in views {
+        let name = &view.into;
+        match statements.rebuild_view(&view).await {
+            Ok(()) => {
+                tracing::info!("computing view {name} again, because its topic was created again")
+            }
+            Err(error) => tracing::debug!(%error, "cannot compute view {name} again"),
+        }
+    }
+
+    tokio::time::sleep(REBUILD_INTERVAL).await;
 }
 
 /// Responds to a statement once the query that it has replaced, if any, no longer processes records.

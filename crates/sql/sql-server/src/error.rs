@@ -5,6 +5,10 @@ use sql_batch::arrow::error::ArrowError;
 use sql_planner::SqlError;
 use types::ErrorCode;
 
+/// What to do about a query whose result cannot become right again.
+pub(crate) const RECREATE_QUERY_FIX: &str = "DROP its result with DELETE TOPIC (or TERMINATE an INSERT INTO query), \
+                                             and create it again";
+
 /// An error of a statement or a query.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
@@ -76,9 +80,19 @@ impl From<streams::Error> for Error {
             )),
             streams::Error::SourceRecreated { topic } => Error::Other(format!(
                 "source topic {topic} was deleted and created again, and the query's results come from the old topic; \
-                 DROP its view, or DROP its stream or table with DELETE TOPIC (or TERMINATE an INSERT INTO query), and \
-                 create it again"
+                 {RECREATE_QUERY_FIX}"
             )),
+            streams::Error::SourceTruncated {
+                topic,
+                partition,
+                end_offset,
+            } => Error::Other(format!(
+                "{topic}-{partition} has lost the records from offset {end_offset} on, which the query had already \
+                 processed, as after an unclean election; {RECREATE_QUERY_FIX}"
+            )),
+            streams::Error::OutputMismatch(problem) => {
+                Error::Other(format!("{problem}; {RECREATE_QUERY_FIX}"))
+            }
             streams::Error::RecordsLost(cause) => Error::Other(format!(
                 "source records were deleted before the query read them ({cause}); drop the query's result and create \
                  it again, or continue without those records by moving the offset of that partition with `thalweg \

@@ -12,6 +12,7 @@ mod clients;
 mod copy;
 mod cutover;
 mod datums;
+mod dbt;
 mod engine;
 mod error;
 mod interrupt;
@@ -37,6 +38,7 @@ mod threads;
 mod time;
 mod topics;
 mod user_clients;
+mod view_history;
 
 pub use bounded::QueryOptions;
 pub use clients::{PostgresLogin, SessionSource, postgres_limits, serve_postgres};

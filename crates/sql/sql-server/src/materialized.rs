@@ -231,7 +231,9 @@ impl CopyTask {
             // Retrying cannot repair the copy. The next lookup creates a new one.
             let is_outdated = matches!(
                 error,
-                streams::Error::SourceRecreated { .. } | streams::Error::RecordsLost(_)
+                streams::Error::SourceRecreated { .. }
+                    | streams::Error::SourceTruncated { .. }
+                    | streams::Error::RecordsLost(_)
             );
             if is_outdated {
                 tracing::info!(

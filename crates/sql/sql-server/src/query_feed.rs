@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
+use types::ErrorCode;
 
 /// Number of recent records per partition that are sampled to infer a topic's columns.
 const SAMPLES_PER_PARTITION: i64 = 50;
@@ -249,6 +250,9 @@ impl<'a> TransientQueryFeed<'a> {
         for name in self.query.topics() {
             match self.client.refresh_topic(&name, false).await {
                 Ok(topic) => self.assign_new_partitions(&topic, false).await?,
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                    return Err(Error::query("42P01", format!("topic {name} was deleted")));
+                }
                 // If the topic stays unavailable, fetching from it fails the query.
                 Err(error) => {
                     tracing::warn!(topic = %name, %error, "failed to check for new partitions; will retry")

@@ -19,17 +19,24 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
-use streams::{App, DeadLetterOptions, Handle, StreamsOptions};
+use streams::{
+    App, AppState, DeadLetterOptions, Handle, ProcessingGuarantee, SinkWriters, StreamsOptions,
+};
 use streams_dsl::{SkipCounters, SkipCounts};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use types::{ErrorCode, Uuid};
 
 /// Initial backoff before a failed query is restarted. The backoff grows up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// How long a restarted query must run before its error is withdrawn. Most causes recur with its first records.
+const PROBATION: Duration = Duration::from_secs(2);
+const PROBATION_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// How long to keep trying to delete the group and topics of a terminated query. The group cannot be deleted while it
 /// has members, and a member whose process has exited stays in it until its session expires.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -105,6 +112,8 @@ pub struct QuerySummary {
 pub(crate) struct LocalQueryStatus {
     pub(crate) state: watch::Receiver<QueryState>,
     pub(crate) skipped: Arc<SkipCounters>,
+    /// Whether the query has yet to show that an error of an earlier process or version no longer occurs.
+    pub(crate) is_on_probation: Arc<AtomicBool>,
 }
 
 /// The requested state of a query.
@@ -142,6 +151,8 @@ pub(crate) struct QuerySettings {
     /// The IDs that the query's topics had when it was created, if they were stored.
     pub(crate) original_topic_ids: BTreeMap<String, Uuid>,
     pub(crate) origin: QueryOrigin,
+    /// Whether another query may write to the result topic.
+    pub(crate) shares_result: bool,
 }
 
 /// Where a query was created.
@@ -159,6 +170,8 @@ struct RunningQuery {
     /// Watches the query's state. The channel is closed when the query has finished stopping after a stop request.
     state: watch::Receiver<QueryState>,
     skipped: Arc<SkipCounters>,
+    is_on_probation: Arc<AtomicBool>,
+    output_check_requested: Arc<Notify>,
 }
 
 /// Callback invoked with the query ID and the error when a query fails.
@@ -245,6 +258,7 @@ impl QueryRunner {
             copies_dead_letters: None,
             original_topic_ids: BTreeMap::new(),
             origin: QueryOrigin::ThisCluster,
+            shares_result: true,
         };
         self.start_as_user(identity, query, settings).await;
     }
@@ -262,11 +276,15 @@ impl QueryRunner {
             copies_dead_letters,
             original_topic_ids,
             origin,
+            shares_result,
         } = settings;
 
         let skipped = Arc::new(SkipCounters::default());
         let mut options = self.options_for(&query, &skipped);
         options.original_topic_ids = original_topic_ids;
+        if options.guarantee == ProcessingGuarantee::ExactlyOnce {
+            options.output_check = Some(result_writers(&query, shares_result));
+        }
 
         let (desired_state, initial_state) = if is_paused {
             (DesiredQueryState::Pause, QueryState::Paused)
@@ -288,7 +306,11 @@ impl QueryRunner {
             desired_state: desired_state.subscribe(),
             state: state_tx,
             skipped: Arc::clone(&skipped),
+            is_on_probation: Arc::new(AtomicBool::new(true)),
+            output_check_requested: Arc::default(),
         };
+        let is_on_probation = Arc::clone(&work.is_on_probation);
+        let output_check_requested = Arc::clone(&work.output_check_requested);
 
         // The previous version must commit its offsets first. That can take long, so the new task waits for
         // it instead of the engine.
@@ -305,6 +327,8 @@ impl QueryRunner {
             desired_state,
             state: state_rx,
             skipped,
+            is_on_probation,
+            output_check_requested,
         };
         self.running.insert(identity.id, running);
     }
@@ -391,6 +415,13 @@ impl QueryRunner {
         Ok(ids)
     }
 
+    /// Makes a running query compare its topics with its committed offsets, and fail if they do not match.
+    pub(crate) fn check_output(&self, id: &str) {
+        if let Some(running) = self.running.get(id) {
+            running.output_check_requested.notify_one();
+        }
+    }
+
     /// Records a query that cannot be started. `state` gives the reason.
     pub(crate) fn hold(&mut self, identity: QueryIdentity, state: QueryState) {
         let id = &identity.id;
@@ -405,6 +436,7 @@ impl QueryRunner {
         let status = LocalQueryStatus {
             state,
             skipped: Arc::default(),
+            is_on_probation: Arc::default(),
         };
         self.held.insert(identity.id.clone(), (identity, status));
     }
@@ -472,6 +504,7 @@ impl QueryRunner {
             let status = LocalQueryStatus {
                 state: running.state.clone(),
                 skipped: Arc::clone(&running.skipped),
+                is_on_probation: Arc::clone(&running.is_on_probation),
             };
             states.insert(id.clone(), status);
         }
@@ -543,6 +576,16 @@ impl QueryRunner {
     }
 }
 
+fn result_writers(query: &PersistentQuery, shares_result: bool) -> SinkWriters {
+    if query.into.owns_topic && query.view_dataflow().is_some() {
+        SinkWriters::None
+    } else if shares_result || query.kind == "INSERTQUERY" {
+        SinkWriters::Several
+    } else {
+        SinkWriters::NoneKnown
+    }
+}
+
 pub(crate) fn query_not_found(id: &str) -> Error {
     Error::other(format!(
         "query {id} does not exist; use SHOW QUERIES to list queries"
@@ -569,6 +612,8 @@ struct PersistentQueryTask {
     desired_state: watch::Receiver<DesiredQueryState>,
     state: watch::Sender<QueryState>,
     skipped: Arc<SkipCounters>,
+    is_on_probation: Arc<AtomicBool>,
+    output_check_requested: Arc<Notify>,
 }
 
 impl PersistentQueryTask {
@@ -652,7 +697,8 @@ impl PersistentQueryTask {
         let mut end = Ok(RunEnd::Stopped);
         let stop = async {
             tokio::select! {
-                () = self.forward_control_requests(handle) => {}
+                () = self.forward_control_requests(&handle) => {}
+                error = self.check_output_on_request(&handle, client) => end = Err(error),
                 () = acls.wait_until_outdated() => end = Ok(RunEnd::SettingsOutdated),
                 error = self.wait_for_revocation(), if self.permissions.is_some() => end = Err(error),
             }
@@ -701,9 +747,48 @@ impl PersistentQueryTask {
         }
     }
 
+    /// Checks the query's output whenever [`QueryRunner::check_output`] is called, and returns the first mismatch.
+    async fn check_output_on_request(&self, handle: &Handle, client: &Client) -> Error {
+        loop {
+            self.output_check_requested.notified().await;
+
+            match Box::pin(handle.check_output(client)).await {
+                Ok(()) => {}
+                Err(error @ streams::Error::OutputMismatch(_)) => return error.into(),
+                // The next leader of an offline partition causes another check.
+                Err(error) => {
+                    tracing::warn!(%error, "failed to check the topics of query {}", self.identity.id)
+                }
+            }
+        }
+    }
+
+    /// Reports `state` once the application has started or, after a failure, has passed its probation. Otherwise a
+    /// query that fails on every attempt would appear to be running in between.
+    async fn report_when_started(&self, handle: &Handle, state: QueryState) -> Infallible {
+        handle.wait_until_started().await;
+
+        let has_failed = matches!(*self.state.borrow(), QueryState::Failed(_));
+        if !has_failed || !self.auto_restart {
+            self.state.send_replace(state.clone());
+        }
+
+        let mut unsettled_at = Instant::now();
+        while unsettled_at.elapsed() < PROBATION {
+            tokio::time::sleep(PROBATION_POLL_INTERVAL).await;
+            if handle.state() != AppState::Running {
+                unsettled_at = Instant::now();
+            }
+        }
+
+        self.is_on_probation.store(false, Ordering::Relaxed);
+        self.state.send_replace(state);
+        std::future::pending().await
+    }
+
     /// Forwards pause and resume requests to the query's streams application. Returns when the query is asked to stop
     /// or terminate.
-    async fn forward_control_requests(&self, handle: Handle) {
+    async fn forward_control_requests(&self, handle: &Handle) {
         let mut desired = self.desired_state.clone();
         loop {
             let state = match *desired.borrow_and_update() {
@@ -718,17 +803,10 @@ impl PersistentQueryTask {
                 DesiredQueryState::Stop | DesiredQueryState::Terminate => return,
             };
 
-            // Report the new state only after the application has started. Otherwise, a query that fails on every start
-            // would appear to be running between attempts.
-            let report_state = async {
-                handle.wait_until_started().await;
-                self.state.send_replace(state);
-                std::future::pending::<Infallible>().await
-            };
             tokio::select! {
                 // If the sender of the desired state was dropped, nothing controls the query anymore, so stop it.
                 changed = desired.changed() => if changed.is_err() { return },
-                never = report_state => match never {},
+                never = self.report_when_started(handle, state) => match never {},
             }
         }
     }

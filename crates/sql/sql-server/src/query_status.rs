@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use streams_dsl::{SkipCounters, SkipCounts, SkipReason};
 
@@ -268,6 +269,7 @@ fn next_record(
 
     let error: Option<String> = match &*status.state.borrow() {
         QueryState::Failed(error) => Some(error.chars().take(ERROR_CHARS_MAX).collect()),
+        _ if status.is_on_probation.load(Ordering::Relaxed) => own.written.error.clone(),
         QueryState::Running | QueryState::Paused | QueryState::ReadOnly(_) => None,
     };
     // Errors expire, because an engine that is gone cannot withdraw them. A current one is written again.
@@ -372,6 +374,7 @@ mod tests {
         let status = LocalQueryStatus {
             state: watch::channel(state).1,
             skipped: Arc::default(),
+            is_on_probation: Arc::default(),
         };
         status.skipped.add(SkipReason::Late, late);
         BTreeMap::from([("Q".to_owned(), status)])
@@ -422,6 +425,30 @@ mod tests {
         assert_eq!(cluster.skipped("Q").to_string(), "late=10");
         report(&mut restarted, &cluster, &LocalQueries::new(), EXPIRY_MS);
         assert!(cluster.0.lock().is_empty());
+    }
+
+    #[test]
+    fn error_outlasts_a_restart_until_the_query_has_passed_its_probation() {
+        let cluster = ClusterQueryStatus::default();
+        let failed = local_query(QueryState::Failed("truncated".to_owned()), 0);
+        report(
+            &mut StatusReporter::new("a".to_owned()),
+            &cluster,
+            &failed,
+            0,
+        );
+
+        let mut restarted = StatusReporter::new("a".to_owned());
+        let running = local_query(QueryState::Running, 0);
+
+        for (is_on_probation, expected) in [(true, Some("truncated")), (false, None)] {
+            running["Q"]
+                .is_on_probation
+                .store(is_on_probation, super::Ordering::Relaxed);
+            report(&mut restarted, &cluster, &running, EXPIRY_MS);
+
+            assert_eq!(cluster.error("Q", EXPIRY_MS).as_deref(), expected);
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Recognizes the kind of a statement from its tokens, without parsing it.
 
+use crate::error::Error;
 use sql_planner::{ScriptToken, ScriptTokenKind, scan_tokens};
 
 /// The tokens of one statement, without the final semicolon, with a read position.
@@ -83,6 +84,38 @@ impl<'a> Tokens<'a> {
             Some(word) => Some(word.to_lowercase()),
             None => self.eat_kind(ScriptTokenKind::QuotedName),
         }
+    }
+
+    /// Consumes `[[database.]schema.]name` and returns the name, or `None` on a syntax error. Fails if the database or
+    /// the schema does not exist.
+    pub(crate) fn eat_relation_name(&mut self) -> Result<Option<String>, Error> {
+        let mut parts = Vec::new();
+        loop {
+            let Some(part) = self.eat_name() else {
+                return Ok(None);
+            };
+            parts.push(part);
+            if !self.eat(".") {
+                break;
+            }
+        }
+
+        let name = parts.pop();
+        let qualifiers: Vec<&str> = parts.iter().map(String::as_str).collect();
+        if ![sql_batch::DATABASE, "public"].ends_with(&qualifiers) {
+            return Err(Error::query(
+                "3F000",
+                format!("schema {} does not exist", qualifiers.join(".")),
+            ));
+        }
+        Ok(name)
+    }
+
+    /// Returns whether the unread tokens are those of `other`, apart from comments and white space.
+    pub(crate) fn is_like(&self, other: &Tokens<'_>) -> bool {
+        let own = self.rest().iter().map(|token| token.text);
+
+        own.eq(other.rest().iter().map(|token| token.text))
     }
 
     /// Consumes a pair of parentheses and returns the text between them.

@@ -2,9 +2,11 @@
 //!
 //! Queries that end run on `sql-batch`. All other statements go to `sql-planner`.
 
+mod explain_drop;
 mod lookup;
 mod query;
 mod refresh;
+mod source_watch;
 mod statements;
 
 pub(crate) use query::rows_to_batch;
@@ -13,6 +15,7 @@ pub(crate) use statements::PlannedStatement;
 pub use statements::StatementResult;
 
 use crate::bounded::BoundedResources;
+use crate::dbt;
 use crate::error::Error;
 use crate::names::{ForeignPrivateNames, restrict_catalog};
 use crate::partitioning::partition_standalone_query;
@@ -21,7 +24,7 @@ use crate::query_feed::{self, QueryTimeouts};
 use crate::query_runner::QueryState;
 use crate::registry::{RemoteRegistry, SchemaRegistrar};
 use crate::settings::{self, Deadline, STATEMENT_MEMORY_LIMIT, STATEMENT_TIMEOUT};
-use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
+use crate::shared_state::{Command, CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{StoredQuery, StoredState};
 use crate::topics::TopicPreparer;
 use crate::user_clients::UserClient;
@@ -320,12 +323,33 @@ impl Session {
             .map_or(Ok(()), |permissions| permissions.require_read(topics))
     }
 
+    /// Checks that none of `topics` holds the result of a query that has failed.
+    async fn require_current(&self, topics: &[String]) -> Result<(), Error> {
+        match &self.engine {
+            Some(engine) => engine.shared.check_results_are_current(topics).await,
+            None => Ok(()),
+        }
+    }
+
     /// Submits a statement to the engine for execution. Use this for statements that change the cluster's SQL state.
     ///
     /// # Errors
     ///
     /// Fails if the statement is rejected or the session has no engine.
     pub(crate) async fn submit_command(&self, statement: &str) -> Result<CommandResult, Error> {
+        if let Some(engine) = &self.engine {
+            let stored = engine.shared.stored_state().await;
+            let text = self.catalog.substitute_variables(statement)?;
+
+            if let Some(preparation) = dbt::preparation_for(&self.catalog, &stored, &text)? {
+                self.send_to_engine(&preparation).await?;
+            }
+        }
+
+        self.send_to_engine(statement).await
+    }
+
+    async fn send_to_engine(&self, statement: &str) -> Result<CommandResult, Error> {
         let stopping = || Error::other("the engine is stopping");
         let engine = self
             .engine
@@ -335,7 +359,7 @@ impl Session {
 
         let (reply, reply_rx) = oneshot::channel();
         let request = EngineRequest {
-            statement: statement.to_owned(),
+            command: Command::Statement(statement.to_owned()),
             session: self.catalog.clone(),
             user: engine.user.clone(),
             _turn: turn,
@@ -381,7 +405,7 @@ impl Session {
 
         match catalog.execute(&query)? {
             StatementOutcome::RunTransientQuery(transient) => {
-                self.continuous_query(transient, &catalog, self.deadline()?)
+                self.continuous_query(transient, &catalog, self.deadline()?, None)
             }
             _ => Err(Error::other(
                 "internal error: SELECT did not return a result set",

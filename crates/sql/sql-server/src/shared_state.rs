@@ -12,7 +12,7 @@ use crate::time::now_millis;
 use fair_share::Turn;
 use parking_lot::Mutex;
 use sql_planner::{Catalog, SchemaLookup};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,13 +33,20 @@ pub(crate) struct CatchUpRequests {
 
 /// A statement submitted to the engine, with the channel for its response.
 pub(crate) struct EngineRequest {
-    pub(crate) statement: String,
+    pub(crate) command: Command,
     /// The catalog of the session that submitted the statement. It supplies the session's settings.
     pub(crate) session: Catalog,
     pub(crate) user: User,
     /// Keeps the user's next change out of the queue, even if the client disconnects.
     pub(crate) _turn: Turn,
     pub(crate) reply: oneshot::Sender<Result<CommandResult, Error>>,
+}
+
+/// What an [`EngineRequest`] changes.
+pub(crate) enum Command {
+    Statement(String),
+    /// Computes the view with this query ID again. Only an engine requests that.
+    RebuildView(String),
 }
 
 /// The result of a statement that changed the cluster's SQL state.
@@ -146,14 +153,72 @@ impl SharedEngineState {
         let stored = self.stored_state().await;
         let now_ms = now_millis();
 
-        stored
-            .queries
-            .values()
-            .map(|query| (Arc::clone(query), self.query_state(query, now_ms)))
-            .collect()
+        let with_state =
+            |query: &Arc<StoredQuery>| (Arc::clone(query), self.own_state(query, now_ms));
+        let mut queries = Vec::from_iter(stored.queries.values().map(with_state));
+
+        if queries
+            .iter()
+            .any(|(_, state)| matches!(state, QueryState::Failed(_)))
+        {
+            for (query, state) in &mut queries {
+                if let Some(error) = self.error_of(&stored, query, now_ms) {
+                    *state = QueryState::Failed(error);
+                }
+            }
+        }
+
+        queries
     }
 
-    fn query_state(&self, query: &StoredQuery, now_ms: i64) -> QueryState {
+    /// Fails if one of `topics` holds the result of a query that has failed.
+    pub(crate) async fn check_results_are_current(&self, topics: &[String]) -> Result<(), Error> {
+        let stored = self.stored_state().await;
+        let now_ms = now_millis();
+
+        for query in topics.iter().flat_map(|topic| creators_of(&stored, topic)) {
+            if let Some(error) = self.error_of(&stored, query, now_ms) {
+                let StoredQuery { into, id, .. } = query;
+                let message =
+                    format!("{into} is out of date, because query {id} has failed: {error}");
+                return Err(Error::query("55000", message));
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Returns the error of a query that has failed, or reads the result of one that has.
+    fn error_of(&self, stored: &StoredState, query: &StoredQuery, now_ms: i64) -> Option<String> {
+        if let QueryState::Failed(error) = self.own_state(query, now_ms) {
+            return Some(error);
+        }
+
+        // The failed query is not named, because the user may not be allowed to see it.
+        let mut visited = BTreeSet::from([query.topic.as_str()]);
+        for source in query.topic_ids.keys() {
+            let mut pending = vec![source.as_str()];
+
+            while let Some(topic) = pending.pop() {
+                if !visited.insert(topic) {
+                    continue;
+                }
+
+                for upstream in creators_of(stored, topic) {
+                    if matches!(self.own_state(upstream, now_ms), QueryState::Failed(_)) {
+                        return Some(format!(
+                            "source topic {source} comes from a query that has failed; see SHOW QUERIES"
+                        ));
+                    }
+                    pending.extend(upstream.topic_ids.keys().map(String::as_str));
+                }
+            }
+        }
+
+        None
+    }
+
+    fn own_state(&self, query: &StoredQuery, now_ms: i64) -> QueryState {
         if let Some(error) = self.cluster_status.error(&query.id, now_ms) {
             return QueryState::Failed(error);
         }
@@ -170,4 +235,14 @@ impl SharedEngineState {
             _ => QueryState::Running,
         }
     }
+}
+
+/// Returns the queries that have created a stream, table or view on `topic`.
+fn creators_of<'a>(
+    stored: &'a StoredState,
+    topic: &'a str,
+) -> impl Iterator<Item = &'a StoredQuery> {
+    let queries = stored.queries.values().map(Arc::as_ref);
+
+    queries.filter(move |query| query.topic == topic && query.is_creator())
 }

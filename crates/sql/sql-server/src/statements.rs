@@ -10,15 +10,19 @@
 
 mod dependencies;
 mod plan_change;
+mod query_control;
+mod rebuild;
 mod resumption;
 mod topic_deletion;
 
+pub(crate) use dependencies::load_materialized_inputs;
+
 use crate::cutover::TopicOrigins;
 use crate::error::Error;
-use crate::permissions::Permissions;
+use crate::permissions::{Permissions, User};
 use crate::registry::SchemaRegistrar;
 use crate::shared_state::{
-    CATCH_UP_TIMEOUT, CatchUpRequests, CommandResult, EngineRequest, SharedEngineState,
+    CATCH_UP_TIMEOUT, CatchUpRequests, Command, CommandResult, EngineRequest, SharedEngineState,
 };
 use crate::stored_state::{COMMAND_TOPIC, CommandRecord, StoredQuery, StoredState};
 use crate::time::now_millis;
@@ -28,6 +32,7 @@ use client::{
     StateTopic, TransactionOptions, read_state,
 };
 use plan_change::{ChangePlanner, PlannedChange};
+use sql_planner::Catalog;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -35,7 +40,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 /// Timeout for a statement, regardless of the cluster's health.
@@ -185,6 +190,21 @@ impl CommandTopic {
         Ok(change.result)
     }
 
+    /// Computes a view again, if its topic has been created again and nothing would be lost.
+    pub(crate) async fn rebuild_view(&self, view: &StoredQuery) -> Result<(), Error> {
+        let user = view.author.clone().unwrap_or_else(User::anonymous);
+        let turn = self.shared.bounded.change_turns.wait(&user.account()).await;
+
+        let request = EngineRequest {
+            command: Command::RebuildView(view.id.clone()),
+            session: Catalog::new(now_millis),
+            user,
+            _turn: turn,
+            reply: oneshot::channel().0,
+        };
+        self.apply_statement(&request).await.map(drop)
+    }
+
     /// Makes one attempt to apply a statement. It is planned before this attempt takes its turn to write.
     /// `unconfirmed` holds the write of an earlier attempt whose commit may or may not have taken effect.
     async fn try_apply(
@@ -311,7 +331,10 @@ impl CommandTopic {
             number: end,
             catalog_generation: origins.catalog_generation(),
         };
-        Ok(planner.plan(request).await?)
+        Ok(match &request.command {
+            Command::Statement(statement) => planner.plan(statement, request).await?,
+            Command::RebuildView(id) => rebuild::plan_rebuild(&planner, id).await?,
+        })
     }
 
     /// Returns the names of all topics, including those that the user of a statement may not describe.

@@ -95,6 +95,12 @@ pub struct StoredQuery {
     /// The generation of the command topic when the query was created. See [`client::TopicMetadata::generation`].
     #[serde(default)]
     pub(crate) catalog_generation: u32,
+    /// For a view, the sum of the log start offsets that each source topic had when it was created, unless that is 0.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) deleted_offsets: BTreeMap<String, i64>,
+    /// Whether dbt believes that it has dropped this view. See [`crate::dbt`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_kept_for_dbt: bool,
     /// Present if the query maintains a materialized view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     view: Option<StoredView>,
@@ -165,6 +171,8 @@ impl StoredQuery {
             },
             topic_ids: BTreeMap::new(),
             catalog_generation: 0,
+            deleted_offsets: BTreeMap::new(),
+            is_kept_for_dbt: false,
             view: query.view_dataflow().map(|dataflow| StoredView {
                 declaration: query.into.to_create_statement(),
                 plan: dataflow.stored_plan(),
@@ -211,7 +219,7 @@ impl StoredQuery {
         let query = Arc::new(query.with_partitioning(self.partitioning()));
         if query.describe_state_layout().map_err(Error::other)? != self.layout {
             return Err(Error::other(format!(
-                "the state of {} is incompatible with this version; run it with the version that started it, or DROP \
+                "the state of {} is incompatible with this version; run it with the version that started it, or drop \
                  {} and create it again, which discards the state",
                 self.id, self.into
             )));
@@ -269,6 +277,40 @@ impl StoredQuery {
 
         let ids = self.topic_ids.iter();
         ids.map(|(name, id)| (name.clone(), parse(id))).collect()
+    }
+
+    /// Returns whether `topic` has only the name of one of the query's topics, and is not a copy of it either.
+    pub(crate) fn is_replaced(&self, topic: &client::TopicMetadata) -> bool {
+        let original = self.topic_ids.get(&topic.name);
+
+        topic.generation() == 0
+            && original.is_some_and(|id| id.parse::<Uuid>().ok() != Some(topic.id))
+    }
+
+    /// Returns whether the query has created its result, instead of inserting into that of another statement.
+    pub(crate) fn is_creator(&self) -> bool {
+        !self.id.starts_with("INSERTQUERY")
+    }
+
+    /// Returns whether a running query can continue as `other`, apart from being paused or resumed.
+    pub(crate) fn runs_like(&self, other: &StoredQuery) -> bool {
+        let renamed = StoredQuery {
+            into: other.into.clone(),
+            reads: other.reads.clone(),
+            is_paused: other.is_paused,
+            is_kept_for_dbt: other.is_kept_for_dbt,
+            ..self.clone()
+        };
+
+        renamed == *other
+    }
+
+    /// Returns a copy with [`StoredQuery::is_kept_for_dbt`] set.
+    pub(crate) fn with_kept_for_dbt(&self, is_kept_for_dbt: bool) -> StoredQuery {
+        StoredQuery {
+            is_kept_for_dbt,
+            ..self.clone()
+        }
     }
 
     /// Returns the partitioning that the query was created with.

@@ -91,6 +91,19 @@ impl TopicPreparer<'_> {
         Ok(())
     }
 
+    /// Gives a result topic that somebody else has created the configs with which its query would have created it.
+    pub(crate) async fn configure_result_topic(
+        &self,
+        query: &PersistentQuery,
+    ) -> Result<(), Error> {
+        let configs = self.new_topic_configs(&query.into, Some(query)).await?;
+        let changes = configs.into_iter().map(|(name, value)| (name, Some(value)));
+
+        let resource = ConfigResource::Topic(query.into.topic.clone());
+        let admin = Admin::new(self.client.clone());
+        Ok(admin.alter_configs(&resource, &changes.collect()).await?)
+    }
+
     /// Describes the sources and the result topic of a query. Fails if a source does not exist.
     async fn describe_query_topics(
         &self,
@@ -186,7 +199,7 @@ impl TopicPreparer<'_> {
 
         let configs = self.new_topic_configs(source, writer).await?;
         let inherited = match writer {
-            Some(query) => max_topic_settings(metadata, &query.topics()),
+            Some(query) => inherited_settings(metadata, query),
             None => TopicSettings::default(),
         };
         let topic = NewTopic {
@@ -437,6 +450,20 @@ pub(crate) async fn has_records_in(
         }
     }
     Ok(has_records)
+}
+
+/// Returns the partition count and the replication factor of a result topic, unless its statement sets them.
+fn inherited_settings(metadata: &ClusterMetadata, query: &PersistentQuery) -> TopicSettings {
+    let mut settings = max_topic_settings(metadata, &query.topics());
+
+    // One task writes all rows of a view that has state.
+    if query
+        .view_dataflow()
+        .is_some_and(|view| !view.is_stateless())
+    {
+        settings.partitions = Some(1);
+    }
+    settings
 }
 
 /// Returns the highest partition count and replication factor among `topics`.

@@ -52,6 +52,29 @@ pub(super) const DBT_RUN: &[Exchange] = &[
         "create or replace view paid as select * from sales where n > 100",
         &["C2BP01", "materialized view TOTALS reads it"],
     ),
+    // A second run with the same models keeps the state of the materialized view.
+    (
+        r#"create view "paid__dbt_tmp" as ( select * /* as before */ from "thalweg"."public"."sales" where n > 0 );
+           alter table paid rename to "paid__dbt_backup"; alter table "paid__dbt_tmp" rename to "paid";
+           drop view if exists "thalweg"."public"."paid__dbt_backup" cascade; select 'total=' || total from totals"#,
+        &["kept TOTALS, because PAID is unchanged", "total=430"],
+    ),
+    // dbt believes that the dependents of the dropped view are gone, so it creates them without making a backup.
+    (
+        r#"create view "paid__dbt_tmp" as ( select * from "thalweg"."public"."sales" where n > 0 );
+           alter table "paid__dbt_tmp" rename to "paid"; drop view if exists "paid__dbt_backup" cascade;
+           create materialized view if not exists "thalweg"."public"."totals" as
+           select shop, sum(n) as total from "thalweg"."public"."paid" group by shop"#,
+        &["kept TOTALS", "TOTALS already exists"],
+    ),
+    (
+        "create materialized view totals as select n from sales",
+        &["C42P07", "DROP MATERIALIZED VIEW TOTALS first"],
+    ),
+    (
+        "explain drop view paid cascade",
+        &["PAID", "MATERIALIZED VIEW", "TOTALS", "EXPLAIN"],
+    ),
     // The materialized view keeps running with the definitions and the topic that it was created with.
     (
         r#"alter stream sales rename to moved; alter table moved rename to sales;

@@ -551,8 +551,87 @@ pub(super) fn skipped_records_are_reported(context: &ScenarioContext<'_>) -> Res
             run(&mut command, CLIENT_DEADLINE)?;
         }
     }
-    await_response(lookup, "\"rowCount\":0")?;
+    await_response(lookup, "TOTALS is out of date")?;
     await_response("SHOW QUERIES", "topic t was deleted and created again")?;
 
+    views_recover_or_fail(context, &sql, &bootstrap)?;
+
     node.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+/// Takes away the result of a view, then its source's old records, and then the source.
+fn views_recover_or_fail(
+    context: &ScenarioContext<'_>,
+    sql: &str,
+    bootstrap: &str,
+) -> Result<(), TestError> {
+    let send = |statement: &str| post(sql, &json!({ "sql": statement }));
+    let expect =
+        |statement: &str, expected: &str| expect_all(statement, &send(statement)?, &[expected]);
+    let await_response = |statement: &str, expected: &str| {
+        let failure = || {
+            format!(
+                "{statement} never returned {expected:?}: {:?}",
+                send(statement)
+            )
+        };
+        poll_until(CLIENT_DEADLINE, failure, || {
+            Ok(send(statement)?.contains(expected).then_some(()))
+        })
+    };
+    let thalweg = |arguments: &str| {
+        let mut command = Command::new(thalweg_binary(context)?);
+        command.args(arguments.split(' ')).args(["-b", bootstrap]);
+        run(&mut command, CLIENT_DEADLINE).map(|output| output.stdout_text())
+    };
+
+    for statement in [
+        "CREATE STREAM sales (n INT) WITH (KAFKA_TOPIC = 'sales', FORMAT = 'JSON', PARTITIONS = 2)",
+        "INSERT INTO sales VALUES (1), (2), (2)",
+        "CREATE MATERIALIZED VIEW counts AS SELECT n, count(*) AS sold FROM sales GROUP BY n",
+        "REFRESH MATERIALIZED VIEW counts",
+    ] {
+        expect(statement, "\"end\":true")?;
+    }
+    expect("SHOW TOPICS", r#"["COUNTS","1"]"#)?;
+
+    thalweg("topic delete COUNTS")?;
+    thalweg("topic create COUNTS")?;
+    await_response("SELECT 'sold ' || sum(sold) FROM counts", "sold 3")?;
+
+    expect(
+        "CREATE MATERIALIZED VIEW best AS SELECT max(sold) AS sold FROM counts",
+        "\"end\":true",
+    )?;
+    let server = format!("http://{sql}");
+    let push_query = "SELECT 'best ' || CAST(sold AS STRING) FROM best EMIT CHANGES;\n";
+    let shell = start_interactive_shell(context, &["--server", &server], push_query)?;
+    await_output(&shell, "best 2")?;
+
+    thalweg("topic trim sales --before latest")?;
+    let loss = "topic sales has deleted records since the view was created";
+    expect("EXPLAIN DROP STREAM sales CASCADE", loss)?;
+    expect("DROP STREAM sales CASCADE", loss)?;
+
+    thalweg("topic delete sales")?;
+    await_response("SELECT * FROM counts", "source topic sales was deleted")?;
+    expect("SELECT * FROM best", "comes from a query that has failed")?;
+    poll_until(
+        CLIENT_DEADLINE,
+        || "health does not name the query".to_owned(),
+        || {
+            Ok(thalweg("cluster health")?
+                .contains("source topic sales was deleted")
+                .then_some(()))
+        },
+    )?;
+
+    expect("DROP MATERIALIZED VIEW counts CASCADE", "DELETE TOPIC")?;
+    expect(
+        "DROP MATERIALIZED VIEW counts DELETE TOPIC CASCADE",
+        "also dropped BEST",
+    )?;
+    await_output(&shell, "BEST was dropped")?;
+
+    shell.kill()
 }

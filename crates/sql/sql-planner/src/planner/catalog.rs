@@ -612,8 +612,9 @@ impl Catalog {
             Some(_) => error_at(
                 name.position,
                 format!(
-                    "{0} already exists; use CREATE OR REPLACE, or DROP {0} first",
-                    name.text
+                    "{} already exists; use CREATE OR REPLACE, or {} first",
+                    name.text,
+                    self.drop_statement(&name.text)
                 ),
             ),
         }
@@ -838,17 +839,18 @@ fn are_same_columns(actual: &[DeclaredColumn], expected: &[DeclaredColumn]) -> b
 /// query.
 fn check_replacement(pos: usize, old: &Source, created: &Source) -> Result<()> {
     let name = &created.name;
+    let kind = if old.is_table { "TABLE" } else { "STREAM" };
 
     if old.is_view {
         let message = format!("{name} is a materialized view; DROP MATERIALIZED VIEW {name} first");
         return error_at(pos, message);
     }
     if old.is_read_only || created.is_read_only {
-        return error_at(pos, format!("{name} is a SOURCE; DROP {name} first"));
+        return error_at(pos, format!("{name} is a SOURCE; DROP {kind} {name} first"));
     }
     if old.is_table != created.is_table {
         let message =
-            format!("cannot replace a stream with a table or vice versa; DROP {name} first");
+            format!("cannot replace a stream with a table or vice versa; DROP {kind} {name} first");
         return error_at(pos, message);
     }
 
@@ -856,8 +858,9 @@ fn check_replacement(pos: usize, old: &Source, created: &Source) -> Result<()> {
         && old.value.format == created.value.format
         && old.topic == created.topic;
     if !has_same_storage {
-        let message =
-            format!("cannot change the topic, key or value format of {name}; DROP {name} first");
+        let message = format!(
+            "cannot change the topic, key or value format of {name}; DROP {kind} {name} first"
+        );
         return error_at(pos, message);
     }
 

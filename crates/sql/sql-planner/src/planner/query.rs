@@ -570,6 +570,12 @@ impl TransientQuery {
         self.plan.relation.topics()
     }
 
+    /// Returns the input streams and tables.
+    #[must_use]
+    pub fn sources(&self) -> Vec<Arc<Source>> {
+        self.plan.relation.sources()
+    }
+
     /// Returns whether the query uses a topic only for lookups, either as the table side of a join or in a subquery.
     /// Such a topic must be read from the beginning, even if the query starts at the latest offset.
     #[must_use]

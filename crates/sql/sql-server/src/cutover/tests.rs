@@ -129,3 +129,30 @@ fn query_that_was_created_after_a_cutover_has_not_moved() {
 
     assert!(matches!(origins.clearance(&query), Clearance::Run(_)));
 }
+
+#[test]
+fn deleted_source_or_result_is_named() {
+    use Topic::{Missing, Original, Promoted, Unrelated};
+
+    for (source, result, expected) in [
+        (Original, Original, None),
+        (Promoted, Promoted, None),
+        (Missing, Original, Some("source topic in was deleted")),
+        (
+            Unrelated,
+            Missing,
+            Some("source topic in was deleted and created again"),
+        ),
+        (Original, Missing, Some("result topic out was deleted")),
+        (
+            Original,
+            Unrelated,
+            Some("result topic out was deleted and created again"),
+        ),
+    ] {
+        let error = origins(Original, source, result).find_deleted_topic(&query());
+
+        let problem = error.as_ref().and_then(|error| error.split(';').next());
+        assert_eq!(problem, expected);
+    }
+}

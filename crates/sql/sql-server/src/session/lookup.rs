@@ -297,6 +297,7 @@ impl Session {
         };
         let topics = vec![lookup.table.topic.clone()];
         self.require_read(&topics)?;
+        self.require_current(&topics).await?;
 
         let reader = self
             .permissions

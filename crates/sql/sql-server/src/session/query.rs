@@ -1,5 +1,6 @@
 //! Planned queries and the delivery of their results.
 
+use super::source_watch::SourceWatch;
 use crate::error::Error;
 use crate::query_feed::{QueryTimeouts, RowSink, TransientQueryFeed};
 use crate::settings::Deadline;
@@ -38,6 +39,8 @@ pub(super) struct ContinuousQuery {
     pub(super) starts_late: bool,
     pub(super) memory_limit_bytes: usize,
     pub(super) memory: Reservation,
+    /// `None` if nothing that the query reads can be dropped while it runs.
+    pub(super) sources: Option<SourceWatch>,
 }
 
 fn result_columns(columns: &[(String, Type)]) -> Vec<ResultColumn> {
@@ -232,7 +235,16 @@ impl ContinuousQuery {
             self.memory,
         )
         .await?;
-        feed.run(rows, self.timeouts).await?;
+
+        let run = feed.run(rows, self.timeouts);
+        match self.sources {
+            None => run.await?,
+            Some(sources) => tokio::select! {
+                biased;
+                error = sources.wait_for_drop() => return Err(error),
+                outcome = run => outcome?,
+            },
+        }
         rows.flush().await?;
 
         let skipped = self.plan.skipped();

@@ -66,6 +66,8 @@ impl Session {
             self.wait_for_view(upstream).await?;
         }
 
+        self.require_current(std::slice::from_ref(&view.topic))
+            .await?;
         Ok(format!("{} is up to date", view.into))
     }
 
@@ -271,7 +273,7 @@ fn parse_name(mut tokens: Tokens<'_>) -> Result<String, Error> {
     // Readers are never blocked.
     tokens.eat("CONCURRENTLY");
 
-    let name = parse_qualified_name(&mut tokens)?.ok_or_else(invalid)?;
+    let name = tokens.eat_relation_name()?.ok_or_else(invalid)?;
 
     tokens.eat("WITH DATA");
     if tokens.is_at_end() {
@@ -279,29 +281,4 @@ fn parse_name(mut tokens: Tokens<'_>) -> Result<String, Error> {
     } else {
         Err(invalid())
     }
-}
-
-/// Consumes `[[database.]schema.]name` and returns the name, or `None` on a syntax error. Fails if the database or the
-/// schema does not exist.
-fn parse_qualified_name(tokens: &mut Tokens<'_>) -> Result<Option<String>, Error> {
-    let mut parts = Vec::new();
-    loop {
-        let Some(part) = tokens.eat_name() else {
-            return Ok(None);
-        };
-        parts.push(part);
-        if !tokens.eat(".") {
-            break;
-        }
-    }
-
-    let name = parts.pop();
-    let qualifiers: Vec<&str> = parts.iter().map(String::as_str).collect();
-    if ![sql_batch::DATABASE, "public"].ends_with(&qualifiers) {
-        return Err(Error::query(
-            "3F000",
-            format!("schema {} does not exist", qualifiers.join(".")),
-        ));
-    }
-    Ok(name)
 }

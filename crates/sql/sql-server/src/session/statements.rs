@@ -1,6 +1,7 @@
 //! Routes a statement to the engine that runs it, and completes it.
 
 use super::query::{ContinuousQuery, CopyOut, Query};
+use super::source_watch::SourceWatch;
 use super::{Session, infer_stream};
 use crate::copy::CopyStatement;
 use crate::error::Error;
@@ -137,6 +138,13 @@ impl Session {
             let message = self.deadline()?.run(self.refresh_view(&tokens)).await?;
             return Ok(PlannedStatement::Other(StatementOutcome::Done(message)));
         }
+        let mut explained = tokens.clone();
+        if explained.eat("EXPLAIN") && explained.next_is_any(&["DROP"]) {
+            let statement = tokens.text_of(explained.rest());
+            let query = self.deadline()?.run(self.explain_drop(statement)).await?;
+            return Ok(PlannedStatement::Rows(query));
+        }
+
         if tokens.is_bounded_query() {
             return self
                 .bounded_query(&text, self.deadline()?)
@@ -159,7 +167,11 @@ impl Session {
         let deadline = self.deadline()?;
         let query = match deadline.run(self.execute_in_catalog(statement)).await? {
             StatementOutcome::RunTransientQuery(plan) => {
-                self.continuous_query(plan, &self.catalog, deadline)?
+                let sources = self.watch_sources(&plan).await;
+                let query = self.continuous_query(plan, &self.catalog, deadline, sources)?;
+
+                self.require_current(&query.topics()).await?;
+                query
             }
             StatementOutcome::Print {
                 topic,
@@ -260,6 +272,8 @@ impl Session {
         let admission = self.bounded.admit_query(&self.account())?;
         let query = deadline.run(self.plan_bounded(text, deadline)).await?;
 
+        self.require_current(&query.topics()).await?;
+
         Ok(Query::bounded(query, deadline, admission))
     }
 
@@ -309,12 +323,24 @@ impl Session {
         })
     }
 
+    async fn watch_sources(&self, plan: &TransientQuery) -> Option<SourceWatch> {
+        let shared = &self.engine.as_ref()?.shared;
+        let seen = shared.stored_state().await;
+
+        Some(SourceWatch::new(
+            shared.stored_state.subscribe(),
+            seen,
+            plan.sources(),
+        ))
+    }
+
     /// Authorizes a continuous query. `catalog` supplies its properties.
     pub(super) fn continuous_query(
         &self,
         plan: Arc<TransientQuery>,
         catalog: &Catalog,
         deadline: Deadline,
+        sources: Option<SourceWatch>,
     ) -> Result<Query, Error> {
         self.require_read(&plan.topics())?;
 
@@ -325,6 +351,7 @@ impl Session {
             starts_late: catalog.setting_value("auto.offset.reset") == Some("latest"),
             memory_limit_bytes: self.memory_limit_bytes()?,
             memory: self.memory_reservation(),
+            sources,
         };
         let admission = self.bounded.admit_query(&self.account())?;
 

@@ -3,13 +3,15 @@
 //! The catalog in which the statement ran has only what its user may see. The checks here cover all users.
 
 use crate::error::Error;
+use crate::permissions::Permissions;
 use crate::stored_state::{CommandRecord, StoredQuery, StoredState};
+use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, Source};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Adds the inputs of the materialized views in `catalog`, which only their stored queries know.
-pub(super) fn load_materialized_inputs(catalog: &mut Catalog, stored: &StoredState) {
+pub(crate) fn load_materialized_inputs(catalog: &mut Catalog, stored: &StoredState) {
     for query in stored.queries.values() {
         let is_view = catalog.source(&query.into).is_some_and(|into| into.is_view);
         if !is_view || !query.creates_output(&query.into) {
@@ -34,6 +36,18 @@ pub(super) fn check_topic_is_unowned(stored: &StoredState, into: &Source) -> Res
     )))
 }
 
+/// Returns whether a statement may refer to `query`, and its response may name it.
+pub(super) fn may_name(permissions: Option<&Permissions>, query: &StoredQuery) -> bool {
+    let Some(permissions) = permissions else {
+        return true;
+    };
+
+    let author = query.author.as_ref();
+    author.is_some_and(|author| author.principal == permissions.user.principal)
+        || permissions.allows(Operation::Describe, Resource::topic(&query.topic))
+        || permissions.is_administrator()
+}
+
 /// Returns whether `query` reads the relation that is declared as `name`.
 fn reads(stored: &StoredState, query: &StoredQuery, name: &str) -> bool {
     query.reads.iter().any(|input| input == name) && can_refer_to(stored, query, name)
@@ -54,6 +68,7 @@ fn can_refer_to(stored: &StoredState, query: &StoredQuery, name: &str) -> bool {
 /// Fails if a remaining query or view uses one of those relations.
 pub(super) fn terminate_queries_of_dropped(
     stored: &StoredState,
+    permissions: Option<&Permissions>,
     records: &[CommandRecord],
 ) -> Result<Vec<CommandRecord>, Error> {
     let tombstones = records.iter().filter(|(_, value)| value.is_none());
@@ -72,7 +87,7 @@ pub(super) fn terminate_queries_of_dropped(
             .queries
             .values()
             .filter(|query| !is_terminated(query));
-        check_is_unused(stored, remaining, name)?;
+        check_is_unused(stored, permissions, remaining, name)?;
     }
 
     let terminated = stored.queries.values().filter(|query| is_terminated(query));
@@ -84,6 +99,7 @@ pub(super) fn terminate_queries_of_dropped(
 /// Fails if one of `queries` reads the relation `name` or inserts into it.
 fn check_is_unused<'q>(
     stored: &StoredState,
+    permissions: Option<&Permissions>,
     queries: impl Iterator<Item = &'q Arc<StoredQuery>>,
     name: &str,
 ) -> Result<(), Error> {
@@ -91,7 +107,12 @@ fn check_is_unused<'q>(
     for query in queries {
         let inserts = query.into == name && can_refer_to(stored, query, name);
         if inserts || reads(stored, query, name) {
-            users.push(query.id.as_str());
+            let is_visible = may_name(permissions, query);
+            users.push(if is_visible {
+                query.id.as_str()
+            } else {
+                "a query that you may not see"
+            });
         }
     }
 

@@ -1,16 +1,17 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
 use super::dependencies;
+use super::query_control::plan_query_control;
 use super::resumption::ApplicationChooser;
 use super::topic_deletion::TopicDeletion;
 use crate::bounded::BoundedResources;
+use crate::dbt::{self, UnchangedModel};
 use crate::error::Error;
 use crate::names::{self, ForeignPrivateNames, Visibility};
 use crate::partitioning::{check_internal_topic_names, choose_partitioning};
 use crate::permissions::Permissions;
 use crate::plain_views::create_plain_view;
 use crate::query_resources;
-use crate::query_runner::query_not_found;
 use crate::registry::SchemaRegistrar;
 use crate::routing::Tokens;
 use crate::session;
@@ -21,12 +22,11 @@ use crate::stored_state::{
 };
 use crate::topics::TopicPreparer;
 use crate::user_clients::UserClient;
+use crate::view_history;
 use authorizer::{Operation, Resource};
 use fair_share::Account;
 use sql_batch::{MemoryTopicReader, StatementContext};
-use sql_planner::{
-    Catalog, PersistentQuery, QueryControl, SqlError, StatementOutcome, ViewDefinition,
-};
+use sql_planner::{Catalog, PersistentQuery, SqlError, StatementOutcome, ViewDefinition};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub(super) struct PlannedChange {
 }
 
 impl PlannedChange {
-    fn new(
+    pub(super) fn new(
         records: Vec<CommandRecord>,
         sequence_number: i64,
         command: String,
@@ -102,11 +102,19 @@ pub(super) struct ChangePlanner<'a> {
 
 impl ChangePlanner<'_> {
     /// Validates a statement, creates the topics that it needs, and computes its records.
-    pub(super) async fn plan(&self, request: &EngineRequest) -> Result<PlannedChange, Error> {
+    pub(super) async fn plan(
+        &self,
+        statement: &str,
+        request: &EngineRequest,
+    ) -> Result<PlannedChange, Error> {
         let mut catalog = self.stored.catalog.with_session_settings(&request.session);
-        let statement = catalog.substitute_variables(&request.statement)?;
+        let statement = catalog.substitute_variables(statement)?;
         let hidden = self.restrict_catalog(&mut catalog, &statement);
         dependencies::load_materialized_inputs(&mut catalog, self.stored);
+
+        if let Some(model) = UnchangedModel::dropped_by(&catalog, &statement) {
+            return self.keep_unchanged_model(catalog, &model);
+        }
 
         let account = request.user.account();
         let (before, outcome) = self.execute(&mut catalog, &statement, &account).await?;
@@ -125,13 +133,40 @@ impl ChangePlanner<'_> {
             .plan_outcome(&outcome, &statement, &before, &catalog, records)
             .await?;
 
+        change
+            .records
+            .extend(dbt::unmark_kept_view(&before, self.stored, &statement));
         let next = self.authorize_and_complete(&outcome, &mut change)?;
+
+        let deletion = &change.topic_deletion;
+        deletion
+            .check_history_is_kept(self.client, self.stored, &statement)
+            .await?;
 
         // Topics are created last, so that a statement that fails a check above leaves none behind.
         self.prepare_topics(&outcome).await?;
         if let StatementOutcome::StartPersistentQuery(query) = &outcome {
             self.record_topic_ids(query, &next, &mut change).await?;
         }
+        Ok(change)
+    }
+
+    /// Plans dbt's `DROP` of the backup of an unchanged model, which keeps the views that read it.
+    fn keep_unchanged_model(
+        &self,
+        before: Catalog,
+        model: &UnchangedModel,
+    ) -> Result<PlannedChange, Error> {
+        let mut after = before.clone();
+        let outcome = model.restore(&mut after)?;
+        let StatementOutcome::Renamed { from, to } = &outcome else {
+            unreachable!("restoring a model should rename it");
+        };
+
+        let mut change = self.plan_rename(catalog_diff_records(&before, &after), from, to)?;
+        change.result.message = model.mark_kept_views(&after, self.stored, &mut change.records)?;
+
+        self.authorize_and_complete(&outcome, &mut change)?;
         Ok(change)
     }
 
@@ -149,7 +184,7 @@ impl ChangePlanner<'_> {
 
         // A rename rewrites the plain views that read the relation, but does not change their rows.
         if !matches!(outcome, StatementOutcome::Renamed { .. }) {
-            check_sources_of_views(self.stored, records)?;
+            check_sources_of_views(self.stored, self.permissions, records)?;
         }
         Ok(())
     }
@@ -195,25 +230,19 @@ impl ChangePlanner<'_> {
                 self.plan_query_start(after, statement, query, records)
                     .await
             }
-            StatementOutcome::ControlQuery { action, query } => {
-                plan_query_control(self.stored, *action, query.as_deref(), self.number)
+            StatementOutcome::ControlQuery { action, query } => plan_query_control(
+                self.stored,
+                self.permissions,
+                *action,
+                query.as_deref(),
+                self.number,
+            ),
+            StatementOutcome::Done(text) => {
+                self.plan_alter_or_drop(before, records, text.clone(), Vec::new())
             }
-            StatementOutcome::Done(text) => plan_alter_or_drop(
-                self.stored,
-                before,
-                records,
-                self.number,
-                text.clone(),
-                Vec::new(),
-            ),
-            StatementOutcome::DeleteTopics { topics, message } => plan_alter_or_drop(
-                self.stored,
-                before,
-                records,
-                self.number,
-                message.clone(),
-                topics.clone(),
-            ),
+            StatementOutcome::DeleteTopics { topics, message } => {
+                self.plan_alter_or_drop(before, records, message.clone(), topics.clone())
+            }
             StatementOutcome::Renamed { from, to } => self.plan_rename(records, from, to),
             _ => Err(Error::other("this statement changes nothing")),
         }
@@ -251,6 +280,9 @@ impl ChangePlanner<'_> {
 
                 stored.topic_ids.insert(name, topic.id.to_string());
             }
+
+            stored.deleted_offsets =
+                view_history::deleted_offsets(self.client, stored.source_topics()).await?;
         }
 
         let (key, value) = stored.to_record();
@@ -326,6 +358,30 @@ impl ChangePlanner<'_> {
 
         let engine = &self.bounded.engine;
         create_plain_view(catalog, definition, engine, context, self.permissions).await
+    }
+
+    /// Plans the change for an `ALTER` or `DROP` statement. `records` are the command topic records that update the
+    /// catalog. Dropping a stream or table also terminates the query that created it. Fails if other queries use the
+    /// dropped stream or table.
+    fn plan_alter_or_drop(
+        &self,
+        before: &Catalog,
+        mut records: Vec<CommandRecord>,
+        text: String,
+        topics_to_delete: Vec<String>,
+    ) -> Result<PlannedChange, Error> {
+        let command = alter_or_drop_command(before, &records)
+            .unwrap_or_else(|| "catalog/-/change".to_owned());
+
+        records.extend(dependencies::terminate_queries_of_dropped(
+            self.stored,
+            self.permissions,
+            &records,
+        )?);
+        Ok(PlannedChange {
+            topic_deletion: TopicDeletion::new(self.stored, &records, topics_to_delete),
+            ..PlannedChange::new(records, self.number, command, text)
+        })
     }
 
     /// Completes `records`, which rename a declaration, with those that update the queries that use it.
@@ -422,8 +478,9 @@ impl ChangePlanner<'_> {
         if let Some(old) = self.replaced_by(query) {
             if !query.can_resume_from(&*old.plan(&self.services)?) {
                 return Err(Error::other(format!(
-                    "the new query cannot reuse the state of {name}; use another name, or DROP {name} first, which \
-                     discards that state"
+                    "the new query cannot reuse the state of {name}; use another name, or {} first, which \
+                     discards that state",
+                    catalog.drop_statement(name)
                 )));
             }
 
@@ -435,10 +492,7 @@ impl ChangePlanner<'_> {
         }
 
         let id = format!("{}_{name}_{}", query.kind, self.number);
-        let default_application = match author {
-            Some(_) => query_resources::authored_application_id(query, self.number)?,
-            None => query_resources::unauthored_application_id(query, self.number),
-        };
+        let default_application = self.new_application_id(query)?;
 
         let chooser = ApplicationChooser {
             client: self.client,
@@ -452,6 +506,17 @@ impl ChangePlanner<'_> {
             application,
             author,
         })
+    }
+
+    /// Returns an application ID that no query has had.
+    pub(super) fn new_application_id(&self, query: &PersistentQuery) -> Result<String, Error> {
+        match self.permissions {
+            Some(_) => query_resources::authored_application_id(query, self.number),
+            None => Ok(query_resources::unauthored_application_id(
+                query,
+                self.number,
+            )),
+        }
     }
 
     /// Adds the records that store the owner and the visibility of each new stream, table or type.
@@ -492,12 +557,16 @@ impl ChangePlanner<'_> {
         Ok(())
     }
 
-    async fn prepare_topics(&self, outcome: &StatementOutcome) -> Result<(), Error> {
-        let topics = TopicPreparer {
+    pub(super) fn topic_preparer(&self) -> TopicPreparer<'_> {
+        TopicPreparer {
             client: self.client,
             registrar: self.registrar,
             permissions: self.permissions,
-        };
+        }
+    }
+
+    async fn prepare_topics(&self, outcome: &StatementOutcome) -> Result<(), Error> {
+        let topics = self.topic_preparer();
 
         match outcome {
             StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await,
@@ -515,7 +584,11 @@ impl ChangePlanner<'_> {
 
 /// Rejects a change of a relation that a materialized view reads. Another column or type changes which records
 /// are readable, even old ones, so the view would no longer equal its query.
-fn check_sources_of_views(stored: &StoredState, records: &[CommandRecord]) -> Result<(), Error> {
+fn check_sources_of_views(
+    stored: &StoredState,
+    permissions: Option<&Permissions>,
+    records: &[CommandRecord],
+) -> Result<(), Error> {
     for (key, _) in records
         .iter()
         .filter(|(key, value)| value.is_some() && stored.contains(key))
@@ -532,12 +605,17 @@ fn check_sources_of_views(stored: &StoredState, records: &[CommandRecord]) -> Re
             query.is_view() && !is_hidden && query.reads.iter().any(|read| read == name)
         };
         if let Some(view) = stored.queries.values().find(reads_it) {
+            let reader = if dependencies::may_name(permissions, view) {
+                format!("materialized view {}", view.into)
+            } else {
+                "a materialized view that you may not see".to_owned()
+            };
+
             return Err(Error::query(
                 "2BP01",
                 format!(
-                    "cannot change {name}, because materialized view {} reads it; declare it again under another \
-                     name, or DROP the view first",
-                    view.into
+                    "cannot change {name}, because {reader} reads it; declare it again under another \
+                     name, or drop the view first"
                 ),
             ));
         }
@@ -640,95 +718,8 @@ fn is_create_as_select(query: &PersistentQuery) -> bool {
 
 impl StoredQuery {
     pub(super) fn creates_output(&self, name: &str) -> bool {
-        self.into == name && !self.id.starts_with("INSERTQUERY")
+        self.into == name && self.is_creator()
     }
-}
-
-/// Plans `TERMINATE`, `PAUSE` or `RESUME` of the query `id`, or of all queries. `number` is the sequence number.
-fn plan_query_control(
-    stored: &StoredState,
-    action: QueryControl,
-    id: Option<&str>,
-    number: i64,
-) -> Result<PlannedChange, Error> {
-    let queries = select_queries(stored, action, id)?;
-
-    let mut records = Vec::new();
-    for query in &queries {
-        records.push(match action {
-            QueryControl::Terminate => (format!("query/{}", query.id), None),
-            QueryControl::Pause => query.with_paused(true).to_record(),
-            QueryControl::Resume => query.with_paused(false).to_record(),
-        });
-    }
-
-    let (name, past_tense) = match action {
-        QueryControl::Terminate => ("terminate", "terminated"),
-        QueryControl::Pause => ("pause", "paused"),
-        QueryControl::Resume => ("resume", "resumed"),
-    };
-    let ids: Vec<&str> = queries.iter().map(|query| query.id.as_str()).collect();
-    let message = if ids.is_empty() {
-        "there are no queries".to_owned()
-    } else {
-        format!("{past_tense}: {}", ids.join(", "))
-    };
-    let command = format!("{name}/{}/execute", id.unwrap_or("ALL"));
-
-    Ok(PlannedChange::new(records, number, command, message))
-}
-
-/// Returns the queries to which `action` applies: the one with this ID, or all of them if `id` is `None`.
-fn select_queries<'a>(
-    stored: &'a StoredState,
-    action: QueryControl,
-    id: Option<&str>,
-) -> Result<Vec<&'a Arc<StoredQuery>>, Error> {
-    let mut queries: Vec<&Arc<StoredQuery>> = stored.queries.values().collect();
-    if let Some(id) = id {
-        queries.retain(|query| query.id.eq_ignore_ascii_case(id));
-        if queries.is_empty() {
-            return Err(query_not_found(id));
-        }
-    }
-
-    // A view without its query would keep rows that are no longer true.
-    if action == QueryControl::Terminate {
-        if id.is_some()
-            && let Some(view) = queries.iter().find(|query| query.is_view())
-        {
-            return Err(Error::other(format!(
-                "{} maintains a materialized view; use PAUSE, or DROP MATERIALIZED VIEW {}",
-                view.id, view.into
-            )));
-        }
-        queries.retain(|query| !query.is_view());
-    }
-
-    Ok(queries)
-}
-
-/// Plans the change for an `ALTER` or `DROP` statement. `records` are the command topic records that update the
-/// catalog. Dropping a stream or table also terminates the query that created it. Fails if other queries use the
-/// dropped stream or table.
-fn plan_alter_or_drop(
-    stored: &StoredState,
-    before: &Catalog,
-    mut records: Vec<CommandRecord>,
-    number: i64,
-    text: String,
-    topics_to_delete: Vec<String>,
-) -> Result<PlannedChange, Error> {
-    let command =
-        alter_or_drop_command(before, &records).unwrap_or_else(|| "catalog/-/change".to_owned());
-
-    records.extend(dependencies::terminate_queries_of_dropped(
-        stored, &records,
-    )?);
-    Ok(PlannedChange {
-        topic_deletion: TopicDeletion::new(stored, &records, topics_to_delete),
-        ..PlannedChange::new(records, number, command, text)
-    })
 }
 
 /// Returns ksqlDB's command ID for the first of `records`, or `None` if there is none.

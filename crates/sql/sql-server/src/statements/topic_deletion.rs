@@ -5,8 +5,10 @@
 //! immediately after it drops the old one.
 
 use crate::error::Error;
+use crate::routing::Tokens;
 use crate::stored_state::{CommandRecord, StoredState};
 use crate::user_clients::UserClient;
+use crate::view_history::loss_by_dropping;
 use client::{Admin, Client};
 use std::time::Duration;
 use types::ErrorCode;
@@ -39,6 +41,34 @@ impl TopicDeletion {
         }
     }
 
+    /// Fails if the topics include that of a view that cannot be computed again, unless the statement has named it
+    /// with `DELETE TOPIC`. A named topic comes first.
+    pub(super) async fn check_history_is_kept(
+        &self,
+        client: &UserClient,
+        stored: &StoredState,
+        statement: &str,
+    ) -> Result<(), Error> {
+        let named_count = usize::from(Tokens::new(statement).contains("DELETE TOPIC"));
+
+        for topic in self.topics.iter().skip(named_count) {
+            let mut queries = stored.queries.values();
+
+            if let Some(view) = queries.find(|query| query.is_view() && query.topic == *topic)
+                && let Some(reason) = loss_by_dropping(client, view).await
+            {
+                let name = &view.into;
+                let message = format!(
+                    "materialized view {name} may have rows that cannot be computed again, because {reason}; to \
+                     discard them, run DROP MATERIALIZED VIEW {name} DELETE TOPIC"
+                );
+                return Err(Error::query("55000", message));
+            }
+        }
+
+        Ok(())
+    }
+
     /// Deletes the topics as `user`. Tries all of them, because the statement cannot be repeated.
     pub(super) async fn run(&self, server: &Client, user: &UserClient) -> Result<(), Error> {
         let stopped = tokio::time::timeout(STOP_TIMEOUT, self.wait_for_queries(server)).await;
@@ -50,7 +80,9 @@ impl TopicDeletion {
         let admin = Admin::new((**user).clone());
         let mut failures = Vec::new();
         for topic in &self.topics {
-            if let Err(error) = admin.delete_topic(topic).await {
+            if let Err(error) = admin.delete_topic(topic).await
+                && error.code() != Some(ErrorCode::UnknownTopicOrPartition)
+            {
                 failures.push(format!("topic {topic} was not deleted: {error}"));
             }
         }

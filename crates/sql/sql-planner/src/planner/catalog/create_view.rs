@@ -79,8 +79,8 @@ impl Catalog {
             return error_at(name.position, message);
         }
 
-        if self.find_relation(&name.text).is_some() {
-            return existing_view_outcome(&statement.header);
+        if let Some(existing) = self.find_relation(&name.text) {
+            return existing_view_outcome(&statement.header, &self.drop_statement(&existing));
         }
 
         let planned = self
@@ -330,14 +330,14 @@ fn declare_columns(columns: &[QueryColumn], key: &ViewKey) -> DeclaredColumns {
 }
 
 /// Returns the outcome of creating a view whose name is taken: an error, unless the statement has `IF NOT EXISTS`.
-fn existing_view_outcome(header: &CreateHeader) -> Result<StatementOutcome> {
+fn existing_view_outcome(header: &CreateHeader, drop: &str) -> Result<StatementOutcome> {
     let name = &header.name;
     if header.if_not_exists {
         let message = format!("{} already exists", name.text);
         return Ok(StatementOutcome::Done(message));
     }
 
-    let message = format!("{0} already exists; DROP {0} first", name.text);
+    let message = format!("{} already exists; {drop} first", name.text);
     Err(SqlError {
         sqlstate: Some("42P07"),
         ..SqlError::new(name.position, message)

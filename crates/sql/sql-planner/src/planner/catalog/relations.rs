@@ -126,6 +126,14 @@ impl Catalog {
         self.plain_views.get(&*name)
     }
 
+    /// Returns the statement that drops the existing relation `name`, for the advice in an error.
+    #[must_use]
+    pub fn drop_statement(&self, name: &str) -> String {
+        let kind = self.kind_of(name).expect("the relation should exist");
+
+        format!("DROP {kind} {name}")
+    }
+
     fn kind_of(&self, name: &str) -> Option<RelationKind> {
         if self.plain_views.contains_key(name) {
             return Some(RelationKind::View);
