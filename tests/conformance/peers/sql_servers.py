@@ -20,6 +20,7 @@ import tempfile
 import time
 
 import confluent_kafka
+import confluent_kafka.admin
 import pg8000.native
 
 import sql_queries
@@ -206,13 +207,17 @@ NodePorts = collections.namedtuple("NodePorts", "broker controller http postgres
 class Cluster:
     """Thalweg nodes with the SQL service, which run until `stack` unwinds, and a producer."""
 
-    def __init__(self, stack, options, size=1):
+    def __init__(self, stack, options, size=1, has_backups=False):
         if options.ports and len(options.ports) != 4 * size:
             sys.exit(f"--ports needs {4 * size} ports, four for each node")
         ports = iter(options.ports or free_ports())
         self.ports = [NodePorts(*itertools.islice(ports, 4)) for _ in range(size)]
 
-        home = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.executable = options.thalweg
+        self.has_backups = has_backups
+        self.bootstrap = ",".join(f"127.0.0.1:{node.broker}" for node in self.ports)
+
+        self.home = home = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         logs = options.logs or home
         logs.mkdir(parents=True, exist_ok=True)
 
@@ -225,9 +230,13 @@ class Cluster:
             stack.callback(self.nodes[-1].stop, signal.SIGTERM)
 
         self.wait_until_ready()
+        self.renew_producer()
+
+    def renew_producer(self):
+        """Replaces the producer, whose sequence numbers are invalid after a topic has lost records."""
         self.delivery_errors = []
         self.producer = confluent_kafka.Producer({
-            "bootstrap.servers": ",".join(f"127.0.0.1:{node.broker}" for node in self.ports),
+            "bootstrap.servers": self.bootstrap,
             "enable.idempotence": True,
             "partitioner": "murmur2_random",
             "reconnect.backoff.max.ms": 500,
@@ -241,7 +250,15 @@ class Cluster:
         ports = self.ports[index]
         replicas = len(self.ports)
         voters = [f"{node_id}@127.0.0.1:{node.controller}" for node_id, node in enumerate(self.ports)]
+        backups = {
+            "remote.log.storage.system.enable": "true",
+            "rsm.config.storage.backend.class": "FileSystemStorage",
+            "rsm.config.storage.root": home / "bucket",
+            "rlmm.config.remote.log.metadata.topic.num.partitions": replicas,
+            "rlmm.config.remote.log.metadata.topic.replication.factor": replicas,
+        }
         return {
+            **(backups if self.has_backups else {}),
             "node.id": index,
             "process.roles": "broker,controller",
             "listeners": f"PLAINTEXT://127.0.0.1:{ports.broker},CONTROLLER://127.0.0.1:{ports.controller}",
@@ -255,6 +272,7 @@ class Cluster:
             "transaction.state.log.min.isr": min(replicas, 2),
             "transaction.state.log.num.partitions": replicas,
             "group.initial.rebalance.delay.ms": 0,
+            "thalweg.sql.state.dir": home / f"state{index}",
             "thalweg.sql.listen": f"127.0.0.1:{ports.http}",
             "thalweg.sql.postgres.listen": f"127.0.0.1:{ports.postgres}",
         }
@@ -271,6 +289,25 @@ class Cluster:
 
         for index, node in enumerate(self.nodes):
             node.when_ready(functools.partial(list_streams, index))
+
+    def wait_until(self, condition, description):
+        deadline = time.monotonic() + STARTUP_SECONDS
+        while not condition():
+            if time.monotonic() > deadline:
+                sys.exit(f"timed out waiting until {description}")
+            time.sleep(0.5)
+
+    def thalweg(self, *arguments, check=True):
+        """Runs a command against the cluster. Exits if it fails, unless `check` is false."""
+        command = [self.executable, *map(str, arguments), "-b", self.bootstrap, "--timeout", f"{STARTUP_SECONDS}s"]
+        result = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
+        if check and result.returncode:
+            sys.exit(f"{' '.join(command)} failed:\n{result.stdout}{result.stderr}")
+
+    def topics(self):
+        """Returns the metadata of all topics by name."""
+        admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
+        return admin.list_topics(timeout=STARTUP_SECONDS).topics
 
     def send(self, table, records):
         for key, row in records:

@@ -7,7 +7,10 @@ A view is refused if only Thalweg rejects its query. It is right if:
 - it has PostgreSQL's column names, types and rows after every wave, in any order;
 - it has counted a skipped record after each wave for which PostgreSQL fails on a row; or
 - CREATE fails with the same class of error as PostgreSQL.
-Any other view is wrong, including one that fails or does not catch up.
+After a fault that loses records, PostgreSQL's rows no longer apply. A view is then right if it equals its own SELECT,
+and has failed if SHOW QUERIES says so and it cannot be queried.
+
+Any other view is wrong, including one that fails without such a fault or does not catch up.
 """
 
 import collections
@@ -18,6 +21,7 @@ import time
 
 import sql_diff
 import sql_servers
+import view_faults
 from sql_diff import Failure
 
 # The time for one more attempt after a wave's time limit has passed, so that many stuck views do not add up.
@@ -25,9 +29,12 @@ LAST_ATTEMPT_SECONDS = 5
 # Nodes report their counts of skipped records every second.
 SKIP_REPORT_SECONDS = 15
 RETRY_SECONDS = 0.25
+# The time in which a view must notice a fault, and recover or fail.
+NOTICE_SECONDS = 90
 CONNECTION_FAILURE = "08006"
+OUT_OF_DATE = "55000"
 
-QueryStatus = collections.namedtuple("QueryStatus", "state skipped error")
+QueryStatus = collections.namedtuple("QueryStatus", "state topic skipped error")
 
 
 @dataclasses.dataclass
@@ -110,7 +117,7 @@ class Session:
     def statuses(self):
         """Returns the status of each view's query by the view's name."""
         rows = self.require("SHOW QUERIES").rows
-        return {name.lower(): QueryStatus(state, skipped, error) for _, state, name, _, skipped, error in rows}
+        return {name.lower(): QueryStatus(state, *rest) for _, state, name, *rest in rows}
 
 
 def has_skipped(status):
@@ -160,6 +167,41 @@ def difference(session, view, expected, retry_until):
     return None
 
 
+def judge_after_loss(session, view):
+    """Returns the outcome and the reason for a view whose sources may have lost records."""
+    found = read_at_rest(session, view, retry_until=0)
+
+    if isinstance(found, Failure):
+        status = session.statuses()[view.name]
+        selected = session.run(f"SELECT * FROM {view.name}")
+        if status.state == "ERROR" and isinstance(selected, Failure) and selected.sqlstate == OUT_OF_DATE:
+            return "failed", status.error
+        return "wrong", f"{found.sqlstate} {found.message}"
+
+    expected = session.run(view.query)
+    if isinstance(expected, Failure):
+        is_skipped = has_skipped(session.statuses()[view.name])
+        return ("right", "") if is_skipped else ("wrong", f"its SELECT fails with: {expected.message}")
+
+    reason = sql_diff.difference(expected, found, is_ordered=False)
+    return ("wrong", reason) if reason else ("right", "")
+
+
+def compare_after_loss(session, views, wave):
+    """Compares views with their SELECT. One that has failed is checked again, because it must not return wrong."""
+    deadline = time.monotonic() + NOTICE_SECONDS
+
+    for view in views:
+        if not view.exists or view.outcome not in ("right", "failed"):
+            continue
+
+        view.outcome, reason = judge_after_loss(session, view)
+        while view.outcome == "wrong" and time.monotonic() < deadline:
+            time.sleep(RETRY_SECONDS)
+            view.outcome, reason = judge_after_loss(session, view)
+        view.reason = f"after wave {wave}: {reason}"
+
+
 def compare(session, views, wave, retry_until):
     """Compares the views that are right so far with their expected results after a wave."""
     running = [view for view in views if view.exists and view.outcome == "right"]
@@ -186,18 +228,52 @@ def send_wave(cluster, tables, wave):
     cluster.flush()
 
 
+def halves(wave):
+    first = {name: records[: len(records) // 2] for name, records in wave.items()}
+    second = {name: records[len(records) // 2 :] for name, records in wave.items()}
+    return first, second
+
+
+def send_wave_with_fault(cluster, options, tables, wave, views, rng, fault):
+    """Injects a fault while the views work on the first half of a wave."""
+    first, second = halves(wave)
+    running = [view for view in views if view.exists]
+
+    def open_session():
+        node = next(index for index, node in enumerate(cluster.nodes) if node.process.poll() is None)
+        return contextlib.closing(Session(cluster, node, options.timeout))
+
+    def catch_up():
+        retry_until = time.monotonic() + options.timeout
+        with open_session() as session:
+            for view in running:
+                read_at_rest(session, view, retry_until)
+
+    with open_session() as session:
+        results = sorted(status.topic for status in session.statuses().values())
+
+    sources = [table.topic for table in tables]
+    round_ = view_faults.Round(cluster, rng, sources, results, lambda: send_wave(cluster, tables, first), catch_up)
+    print(fault.inject(round_), file=sys.stderr, flush=True)
+
+    cluster.wait_until_ready()
+    cluster.renew_producer()
+    send_wave(cluster, tables, second)
+
+
 def send_wave_with_kill(cluster, tables, wave, rng):
     """Kills a process while the views work on the first half of a wave."""
-    send_wave(cluster, tables, {name: records[: len(records) // 2] for name, records in wave.items()})
+    first, second = halves(wave)
+    send_wave(cluster, tables, first)
 
     time.sleep(rng.uniform(0, 0.4))
     print(f"killed {cluster.kill(rng)}", file=sys.stderr, flush=True)
 
-    send_wave(cluster, tables, {name: records[len(records) // 2 :] for name, records in wave.items()})
+    send_wave(cluster, tables, second)
     cluster.wait_until_ready()
 
 
-def run_round(cluster, options, tables, waves, views, rng):
+def run_round(cluster, options, tables, waves, views, rng, fault=None):
     """Declares the tables, sets the outcome of each view, and drops everything again. The first wave must be empty."""
     assert not waves[0], "the tables do not exist before the first wave"
 
@@ -208,28 +284,42 @@ def run_round(cluster, options, tables, waves, views, rng):
         for table in tables:
             session.require(table.thalweg_declaration())
 
+            # A backup has the records of only compacted and tiered topics.
+            if cluster.has_backups and table.kind == "STREAM":
+                cluster.thalweg("config", "set", "--topic", table.topic, "remote.storage.enable=true")
+
     killed_wave = rng.randrange(1, len(waves)) if options.kills else None
+    faulty_wave = rng.randrange(2, len(waves)) if fault else None
+    has_lost_records = False
+
     for index, wave in enumerate(waves):
-        if index == killed_wave:
+        if index == faulty_wave:
+            send_wave_with_fault(cluster, options, tables, wave, views, rng, fault)
+            has_lost_records = fault.loses_records
+        elif index == killed_wave:
             send_wave_with_kill(cluster, tables, wave, rng)
         else:
             send_wave(cluster, tables, wave)
 
-        # Only a kill excuses a failed statement.
-        retry_until = time.monotonic() + (options.timeout if index == killed_wave else 0)
+        # Only a kill or a fault excuses a failed statement.
+        retry_until = time.monotonic() + (options.timeout if index in (killed_wave, faulty_wave) else 0)
         with open_session() as session:
             for view in views:
                 if view.first_wave == index:
                     create(session, view)
-            compare(session, views, index, retry_until)
+
+            if has_lost_records:
+                compare_after_loss(session, views, index)
+            else:
+                compare(session, views, index, retry_until)
 
     with open_session() as session:
         for view in views:
             if view.exists:
-                session.require(f"DROP MATERIALIZED VIEW {view.name}")
+                session.require(f"DROP MATERIALIZED VIEW {view.name} DELETE TOPIC")
         for table in tables:
             session.require(f"DROP {table.kind} {table.name} DELETE TOPIC")
 
 
 def summary(totals):
-    return ", ".join(f"{totals[outcome]} {outcome}" for outcome in ("right", "wrong", "refused"))
+    return ", ".join(f"{totals[outcome]} {outcome}" for outcome in ("right", "failed", "wrong", "refused"))

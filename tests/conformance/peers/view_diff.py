@@ -14,6 +14,7 @@ import sql_diff
 import sql_queries
 import sql_servers
 import view_checks
+import view_faults
 from sql_diff import Failure
 from sql_servers import Record
 
@@ -113,7 +114,8 @@ def run_round(postgres, cluster, options, index):
 
     views = generate_views(rng, view_checks.Oracle(postgres, tables, waves), numbers)
     views = [view for view in views if not options.only or view.name in options.only]
-    view_checks.run_round(cluster, options, tables, waves, views, rng)
+    fault = view_faults.FAULTS[options.faults[index % len(options.faults)]] if options.faults else None
+    view_checks.run_round(cluster, options, tables, waves, views, rng, fault)
 
     for view in views:
         if view.outcome != "right":
@@ -129,7 +131,15 @@ def main():
     parser.add_argument("--round-size", type=int, default=25, help="the views that exist at a time (default: 25)")
     inputs_help = "whether orders and events are streams or tables (default: each in every other round)"
     parser.add_argument("--inputs", choices=INPUTS, help=inputs_help)
+    faults_help = "inject one of these faults into each round, in turn (without a value: all that the nodes allow)"
+    parser.add_argument("--faults", nargs="*", choices=view_faults.FAULTS, help=faults_help)
     options = parser.parse_args()
+
+    possible = [name for name, fault in view_faults.FAULTS.items() if fault.nodes <= options.nodes]
+    if options.faults == []:
+        options.faults = possible
+    if impossible := set(options.faults or []) - set(possible):
+        parser.error(f"these faults need --nodes 3: {', '.join(sorted(impossible))}")
     if min(options.views, options.round_size) < 1:
         parser.error("--views and --round-size must be positive")
     if unknown := set(options.only or []) - {f"v{number}" for number in range(options.views)}:
@@ -138,7 +148,7 @@ def main():
     totals = collections.Counter()
     with sql_servers.cleanup_stack() as stack:
         postgres = sql_servers.start_postgres(stack, options)
-        cluster = sql_servers.Cluster(stack, options, options.nodes)
+        cluster = sql_servers.Cluster(stack, options, options.nodes, has_backups="restore" in (options.faults or []))
 
         for index, _ in enumerate(range(0, options.views, options.round_size)):
             if views := run_round(postgres, cluster, options, index):

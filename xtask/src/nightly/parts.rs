@@ -214,14 +214,15 @@ pub(super) static PARTS: [Part; 34] = [
     },
     Part {
         name: "view-diff",
-        description: "2,000 generated materialized views, compared with PostgreSQL, some with kills",
+        description: "2,000 generated materialized views, compared with PostgreSQL, some with faults",
         build: Build::Shipped,
         schedule: Schedule::Once,
         commands: |Round { seed, .. }| {
             let kinds = [
-                "--views 1600",
+                "--views 1350",
                 "--views 200 --kills",
                 "--views 200 --kills --nodes 3",
+                "--views 250 --faults --nodes 3",
             ];
 
             (0..)
