@@ -66,6 +66,8 @@ const ASSETS: &[Asset] = assets! {
     "pages/schemas.js",
     "pages/subject.js",
     "pages/sql-catalog.js",
+    "pages/sql-draft.js",
+    "pages/sql-drop.js",
     "pages/sql-editor.js",
     "pages/sql-history.js",
     "pages/sql-language.js",

@@ -11,14 +11,20 @@ const CITIES = ["lagos", "nairobi", "lagos", "accra", "kigali"];
 const thalweg = (args, input) => execFileSync(settings.binary, [...args, ...settings.cli], { input, encoding: "utf8" });
 const shell = (statements) => thalweg(["sql", "-o", "json", ...(settings.sql ? ["--server", settings.sql] : []), "-e", statements]);
 const produce = (topic, values) => thalweg(["produce", topic], values.map((value) => `${JSON.stringify(value)}\n`).join(""));
-const open = (address, path = "/sql") => page.goto(`http://${address}${path}`);
 const link = (statement) => `/sql?${new URLSearchParams({ statement })}`;
 
 const editor = page.getByRole("textbox", { name: "Statement" });
 const tree = page.locator(".tree");
 const entry = (name) => tree.getByRole("button", { name, exact: true });
-const queryRow = (name) => page.getByRole("row").filter({ has: page.getByRole("link", { name: new RegExp(`_${name}_`) }) });
+const queryRow = (name) => page.getByRole("row").filter({ has: page.getByRole("link", { name: new RegExp(`_${name}_`, "i") }) });
 const waitForResult = (text) => waitForText(text, ".results");
+
+/** Opens a page with an empty editor. */
+async function open(address, path = "/sql") {
+  await page.goto(`http://${address}/assets/icon.svg`);
+  await page.evaluate(() => sessionStorage.clear());
+  await page.goto(`http://${address}${path}`);
+}
 
 async function setText(text) {
   await editor.press("Control+a");
@@ -198,7 +204,7 @@ async function catalogAndExamples() {
   }
   await click("Examples");
   await page.getByRole("button", { name: /^Keep counts/ }).click();
-  ensure(!shell("SHOW TABLES").includes("APP_LOGS_COUNTS"), "an example must not make a change by itself");
+  ensure(!/logs_counts/i.test(shell("SHOW TABLES")), "an example must not make a change by itself");
   await click("Run");
   await waitForText("Materialized views (2)");
 
@@ -235,7 +241,7 @@ async function liveResults() {
 async function history() {
   await open(settings.console);
   await execute("SELECT 'password=hunter2' AS setting", "1 row");
-  ensure(!(await page.evaluate(() => JSON.stringify(localStorage) + location.href)).includes("hunter2"), "a secret was stored");
+  ensure(!(await page.evaluate(() => JSON.stringify([localStorage, sessionStorage]) + location.href)).includes("hunter2"), "a secret was stored");
   await page.reload();
   await click("History");
   await page.getByRole("list", { name: "History" }).getByRole("button", { name: /'second'/ }).click();
@@ -247,6 +253,28 @@ async function history() {
   await waitForText("No history");
 }
 
+async function draft() {
+  await open(settings.console);
+  await execute("SELECT 'ran' AS a;", "1 row");
+  await page.keyboard.insertText("\nSELECT 'typed';");
+  const ensureIntact = async () => {
+    await waitForResult("1 row");
+    const text = await editor.innerText();
+    ensure(/^SELECT 'ran' AS a;\s+SELECT 'typed';\s*$/.test(text), `the editor has: ${text}`);
+  };
+
+  await page.getByRole("link", { name: "Topics", exact: true }).click();
+  await editor.waitFor({ state: "detached" });
+  await page.goBack();
+  await ensureIntact();
+  await page.reload();
+  await ensureIntact();
+
+  await page.goto(`http://${settings.console}${link("SELECT 'linked'")}`);
+  await waitForResult("linked");
+  ensure(/'typed';\s+SELECT 'linked'/.test(await editor.innerText()), "a link should add its statement to the draft");
+}
+
 async function confirm(verb, effect) {
   await waitForText(effect, "dialog");
   await click(verb);
@@ -254,7 +282,7 @@ async function confirm(verb, effect) {
 
 async function runningQueries() {
   await open(settings.console, "/sql/queries");
-  await queryRow("APP_LOGS_COUNTS").getByRole("link", { name: /^app-logs$/i }).waitFor();
+  await queryRow("COUNTS").getByRole("link", { name: /^app-logs$/i }).waitFor();
   thalweg(["produce", "rides"], "not JSON\n");
   await queryRow("EXPENSIVE").getByRole("link", { name: "1", exact: true }).waitFor();
   await queryRow("REVENUE").getByRole("button", { name: "Pause" }).click();
@@ -262,6 +290,7 @@ async function runningQueries() {
   await queryRow("REVENUE").getByText("Paused").waitFor();
   ensure(shell("SHOW QUERIES").includes("PAUSED"), "the server should report the query as paused");
   produce("rides", Array.from({ length: 500 }, () => ({ city: "accra", fare: 9 })));
+  // A sampled lag would be followed by its time.
   await queryRow("REVENUE").getByRole("cell", { name: /^(≤ )?[1-9][\d,]{2,}$/ }).waitFor();
   await check("sql-queries");
   await queryRow("REVENUE").getByRole("button", { name: "Resume" }).click();
@@ -283,6 +312,53 @@ async function runningQueries() {
   ensure(!shell("SHOW QUERIES").includes(id), "the query should be terminated");
 }
 
+async function views() {
+  shell(`CREATE VIEW cities AS SELECT city FROM trips;
+    CREATE MATERIALIZED VIEW on_cities AS SELECT city, COUNT(*) AS n FROM cities GROUP BY city;
+    ALTER MATERIALIZED VIEW on_cities RENAME TO city_totals;`);
+  await open(settings.console, "/lineage?find=city_totals");
+  await page.locator(".lineage-node.query", { hasText: "CITY_TOTALS" }).waitFor();
+  await check("a renamed view in the lineage");
+
+  await open(settings.console);
+  await entry("CITIES").click();
+  await tree.getByRole("button", { name: /^city text$/i }).waitFor();
+  await setText("DROP VIEW cities CASCADE");
+  await click("Run");
+  await page.locator("dialog").getByRole("row", { name: /CITY_TOTALS.*ON_CITIES/ }).waitFor();
+  await check("the confirmation of a cascade");
+  await click("Cancel");
+
+  await open(settings.console, "/sql/queries");
+  await queryRow("ON_CITIES").getByRole("button", { name: "Drop" }).click();
+  await page.getByLabel("Type CITY_TOTALS to confirm").fill("CITY_TOTALS");
+  await check("the dialog to drop a view");
+  await confirm("Drop", "ON_CITIES");
+  await waitForText("View CITY_TOTALS was dropped.", ".toasts");
+  ensure(!shell("SHOW VIEWS").includes("CITY_TOTALS"), "the view should be dropped");
+}
+
+async function brokenView() {
+  thalweg(["topic", "create", "levels", "--partitions", "1"]);
+  produce("levels", [{ tank: "a", liters: 5 }]);
+  shell("CREATE MATERIALIZED VIEW filled AS SELECT tank, SUM(liters) AS liters FROM levels GROUP BY tank");
+  await open(settings.console);
+  await execute("SELECT * FROM filled EMIT CHANGES", "1 row");
+
+  thalweg(["topic", "delete", "levels", "--yes"]);
+  await open(settings.console, "/sql/queries");
+  await queryRow("FILLED").getByText("Failed").waitFor();
+  await open(settings.console, link("SELECT * FROM filled"));
+  await waitForResult("FILLED is out of date");
+
+  await open(settings.console, "/sql/queries");
+  await queryRow("FILLED").getByRole("button", { name: "Drop" }).click();
+  await page.getByLabel("Type FILLED to confirm").fill("FILLED");
+  await check("the dialog to drop a broken view");
+  await confirm("Drop", "Cannot be computed again");
+  await waitForText("View FILLED was dropped.", ".toasts");
+}
+
 async function restrictedChanges() {
   allowFailedRequests();
   const drop = "DROP MATERIALIZED VIEW revenue;";
@@ -298,7 +374,7 @@ async function restrictedChanges() {
   await open(settings.console);
   await setText(drop);
   await click("Run");
-  await waitForText("also deletes that topic", "dialog");
+  await page.locator("dialog").getByRole("row", { name: /REVENUE.*REVENUE/ }).waitFor();
   ensure(shell("SHOW TABLES").includes("REVENUE"), "nothing should be dropped before the confirmation");
   await click("Run");
   await waitForResult("Completed");
@@ -321,6 +397,9 @@ async function acls() {
   for (const topic of ["rides", "rides-copy"]) thalweg(["acl", "allow", "alice", "read", "--topic", topic]);
   thalweg(["acl", "allow", "alice", "read,write", "--topic", "mine"]);
   thalweg(["acl", "allow", "alice", "all", "--topic", "mine-sql-*", "--group", "mine-sql-*", "--txn", "mine-sql-*"]);
+  thalweg(["topic", "create", "hr-pay", "--partitions", "1"]);
+  produce("hr-pay", [{ team: "sales" }]);
+  thalweg(["acl", "allow", "alice", "all", "--topic", "hr-*", "--group", "hr-*", "--txn", "hr-*"]);
   await open(settings.console);
   await logIn("admin", "a:dmin");
   await execute("SELECT COUNT(*) FROM salaries", "1 row");
@@ -332,6 +411,15 @@ async function acls() {
   await click("History");
   await waitForText("No history");
   await execute("CREATE STREAM mine WITH (KAFKA_TOPIC = 'mine') AS SELECT * FROM rides", "Completed");
+
+  // The example must work for a user whose ACLs cover only a prefix.
+  await click("Examples");
+  await click("Catalog");
+  await entry("hr-pay").click();
+  await waitForText("For the topic hr-pay");
+  await page.getByRole("button", { name: /^Keep counts/ }).click();
+  await click("Run");
+  await waitForText("Materialized views (1)");
 
   await page.getByRole("link", { name: "Running queries" }).click();
   await queryRow("MINE").getByRole("button", { name: "Pause" }).waitFor();
@@ -355,10 +443,20 @@ async function acls() {
   await queryRow("MINE").getByText("Failed").waitFor();
   await page.getByRole("alert").getByText(/rides/).waitFor();
   await check("sql-failed-query");
+
+  await page.getByRole("link", { name: "Lineage", exact: true }).click();
+  const failed = page.locator(".lineage-node.query", { hasText: "_MINE_" }).filter({ hasText: "Failed" });
+  await failed.getByText(/not authorized/).waitFor();
+  await check("a failed query in the lineage");
+
+  await open(settings.console, "/access/audit?text=alice+PAUSE");
+  for (const result of ["Submitted", "Denied"]) await page.getByRole("row", { name: new RegExp(`${result}.*${foreignId}`) }).waitFor();
+  ensure(!(await page.locator("tbody").getByText("Allowed").count()), "a refused statement should not be shown as allowed");
+  await check("a refused statement in the audit log");
 }
 
 const FEATURES = [
-  withoutServer, unreachableServer, statements, errorsWithMasking, completion, catalogAndExamples, liveResults, history, runningQueries,
-  restrictedChanges, copiesWithMasking,
+  withoutServer, unreachableServer, statements, errorsWithMasking, completion, catalogAndExamples, liveResults, history, draft,
+  runningQueries, views, brokenView, restrictedChanges, copiesWithMasking,
 ];
 await run(...(process.argv[2] === "acls" ? [acls] : FEATURES));

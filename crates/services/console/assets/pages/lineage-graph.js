@@ -11,14 +11,14 @@ const GAP = 32;
 const nodeKey = (kind, name) => `${kind}:${name}`;
 
 /**
- * Returns a map from keys such as `topic:orders` to nodes `{key, kind, name, item, lag, inputs, outputs}`. `item` is the
- * object from the API, and `inputs` and `outputs` are sets of nodes. The consumer group of a query or connector has no
- * node of its own; it supplies that node's lag.
+ * Returns a map from keys such as `topic:orders` to nodes `{key, kind, name, label, item, lag, inputs, outputs}`.
+ * `item` is the object from the API, and `inputs` and `outputs` are sets of nodes. The consumer group of a query or
+ * connector has no node of its own; it supplies that node's lag.
  */
 export function buildGraph({ topics, groups, queries, connectors }, includesInternal) {
   const nodes = new Map();
   const add = (kind, name, item, lag) => {
-    const node = { key: nodeKey(kind, name), kind, name, item, lag, inputs: new Set(), outputs: new Set() };
+    const node = { key: nodeKey(kind, name), kind, name, label: name, item, lag, inputs: new Set(), outputs: new Set() };
     nodes.set(node.key, node);
     return node;
   };
@@ -40,6 +40,9 @@ export function buildGraph({ topics, groups, queries, connectors }, includesInte
   const internalTopics = topics.filter((item) => includesInternal && item.is_internal);
   for (const query of queries) {
     const node = add("query", query.id, query, claimLag(query.group));
+    // A query keeps its ID, and its result keeps its topic, when that result is renamed.
+    const result = query.sink?.name;
+    if (result && !query.id.includes(`_${result}_`)) node.label = `${query.id} (${result})`;
     for (const source of query.sources ?? []) link(topic(source.topic), node);
     const ownTopics = internalTopics.map(({ name }) => name).filter((name) => name.startsWith(`${query.group}-`));
     for (const name of [query.sink?.topic, query.dead_letter_topic, ...ownTopics]) link(node, topic(name));

@@ -3,10 +3,11 @@
 import { buildUrl, get, path } from "../lib/api.js";
 import { h, svg } from "../lib/dom.js";
 import { count, duration, formatLag, plural } from "../lib/format.js";
-import { lagBadge, stateBadge } from "../lib/lag.js";
+import { lagAge, lagBadge, stateBadge } from "../lib/lag.js";
 import { clippedName } from "../lib/names.js";
 import { badge, button, callout, checkbox, emptyState, icon, loading, pageHeader, searchBox, segmented } from "../lib/ui.js";
 import { NODE, buildGraph, layOut, selectNodes } from "./lineage-graph.js";
+import { withCurrentLag } from "./sql-queries.js";
 import { healthBadge } from "./topics.js";
 
 const POLL_MS = 10_000;
@@ -92,7 +93,8 @@ async function loadData(page) {
     optional(session.has_connect, "/api/connectors", "connectors", "Connectors"),
   ]);
   const asTopic = (row) => Object.fromEntries(columns.map((column, index) => [column, row[index]]));
-  return { topics: topics.map(asTopic), groups, queries, connectors, warnings };
+  const currentGroups = await withCurrentLag(page, groups, queries);
+  return { topics: topics.map(asTopic), groups: currentGroups, queries, connectors, warnings };
 }
 
 /** Returns the nodes from which the drawing starts, in the order in which they are kept if not all of them fit. */
@@ -100,7 +102,7 @@ function seeds(graph, { find, focus, all }) {
   if (focus) return graph.has(focus) ? [graph.get(focus)] : [];
   const text = find.trim().toLowerCase();
   const isConnected = (node) => node.inputs.size + node.outputs.size > 0;
-  const isSeed = (node) => (text ? node.name.toLowerCase().includes(text) : all || isConnected(node));
+  const isSeed = (node) => (text ? node.label.toLowerCase().includes(text) : all || isConnected(node));
   const priority = (node) => node.lag?.records ?? (isConnected(node) ? -1 : -2);
   return [...graph.values()].filter(isSeed).sort((a, b) => priority(b) - priority(a));
 }
@@ -185,21 +187,23 @@ function nodeBox(node, { x, y }, shown, isFocused, setFocus) {
   return h("li", { class: `lineage-node ${node.kind}${isFocused ? " current" : ""}`, style, "data-key": node.key },
     h("div.name", null,
       icon(kind.icon),
-      h("a.row", { href: kind.href(node.name) }, clippedName(node.name)),
+      h("a.row", { href: kind.href(node.name) }, clippedName(node.label)),
       button(`Focus on ${node.name}`, {
         kind: "ghost", icon: "Crosshair", iconOnly: true, small: true, "aria-pressed": String(isFocused),
         onclick: () => setFocus(isFocused ? null : node.key),
       })),
     h("div.status", null, kind.status(node)),
-    h("div.muted.detail", null, detail(node)),
+    h("div.muted.detail", { title: detail(node) }, detail(node)),
     h("span.visually-hidden", null, `${kind.label}.`, neighbors("Upstream", node.inputs), neighbors("Downstream", node.outputs)));
 }
 
 function detail({ kind, item, lag }) {
   if (kind === "topic") return `${plural(item.partitions, "partition")}, ${plural(item.replicas, "replica")}`;
   if (item.type === "source") return `Source, ${plural(item.tasks.length, "task")}`;
+  if (kind === "query" && item.error) return item.error;
   if (!lag) return "No committed offsets";
-  return `Lag ${formatLag(lag)}${lag.seconds >= 1 ? ` (${duration(lag.seconds)} behind)` : ""}`;
+  const timeLag = lag.seconds >= 1 && `(${duration(lag.seconds)} behind)`;
+  return [`Lag ${formatLag(lag)}`, timeLag, lagAge(lag)].filter(Boolean).join(" ");
 }
 
 function topicStatus({ item }) {
@@ -214,8 +218,9 @@ const RUN_TONES = { RUNNING: "good", ERROR: "bad", FAILED: "bad", PAUSED: "warn"
 
 function runStatus({ item, lag }) {
   const failed = (item.tasks ?? []).filter((task) => task.state === "FAILED").length;
+  const state = item.state === "ERROR" ? "Failed" : item.state[0] + item.state.slice(1).toLowerCase();
   return [
-    badge(item.state[0] + item.state.slice(1).toLowerCase(), RUN_TONES[item.state]),
+    badge(state, RUN_TONES[item.state]),
     failed ? badge(plural(failed, "failed task"), "bad") : item.state === "RUNNING" && lagBadge(lag),
   ];
 }

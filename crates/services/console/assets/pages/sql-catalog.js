@@ -12,6 +12,7 @@ const KINDS = [
   { kind: "stream", title: "Streams", icon: "Waves" },
   { kind: "table", title: "Tables", icon: "Table2" },
   { kind: "view", title: "Materialized views", icon: "Eye" },
+  { kind: "plain_view", title: "Views", icon: "Eye" },
   { kind: "topic", title: "Topics", icon: "Layers" },
 ];
 const SHOWN_PER_KIND_MAX = 100;
@@ -20,6 +21,8 @@ const EXAMPLE_CANDIDATES_MAX = 8;
 const POLL_MS = 30_000;
 
 const sourceKey = ({ kind, name }) => `${kind} ${name}`;
+/** The examples follow records and use their timestamps, which a plain view does not have. */
+const hasRecords = ({ kind }) => kind !== "plain_view";
 const previewStatement = (source) => `SELECT * FROM ${sourceName(source)} LIMIT 100;`;
 
 /** Loads the catalog, and on demand its columns and functions. */
@@ -41,7 +44,9 @@ export function createCatalog(page) {
     if (!descriptions.has(sourceKey(source))) {
       const entry = {};
       entry.promise = list(`DESCRIBE ${sourceName(source)}`).then(({ rows, errorMessage }) => {
-        entry.result = { columns: rows.map(([name, type, role]) => ({ name, type, isKey: role.endsWith("key") })), errorMessage };
+        // The columns of a plain view have no role.
+        const columns = rows.map(([name, type, role = ""]) => ({ name, type, isKey: role.endsWith("key") }));
+        entry.result = { columns, errorMessage };
         page.update();
         return entry.result;
       });
@@ -50,7 +55,7 @@ export function createCatalog(page) {
     return descriptions.get(sourceKey(source)).promise;
   };
   const findExample = async () => {
-    for (const source of sources().slice(0, EXAMPLE_CANDIDATES_MAX)) {
+    for (const source of sources().filter(hasRecords).slice(0, EXAMPLE_CANDIDATES_MAX)) {
       const { columns } = await describe(source);
       if (columns.length) return { source, columns };
     }
@@ -96,7 +101,7 @@ export function catalogTree(page, catalog, { onInsert, onRun }) {
     page.update();
     if (wasExpanded) return;
     const { columns } = await catalog.describe(source);
-    if (columns.length) catalog.state.example = { source, columns };
+    if (columns.length && hasRecords(source)) catalog.state.example = { source, columns };
     page.update();
   };
   const node = (source, iconName) => {
@@ -155,7 +160,8 @@ function examples({ source, columns }, canCreate) {
   const find = (test) => columns.find((column) => !column.isKey && !/(^|_)ID$/i.test(column.name) && test(column.type));
   const [label, number] = [find((type) => type === "STRING"), find(isNumericType)].map((column) => column && quoteName(column.name));
   const counts = `SELECT ${label}, COUNT(*) AS records\nFROM ${from}\nGROUP BY ${label}`;
-  const view = quoteName(`${source.name}_counts`.toUpperCase().replace(/\W/g, "_"));
+  // The view's topic and consumer group are named after it, so a prefix ACL for the source's topic also covers them.
+  const view = quoteName(`${source.topic ?? source.name}_counts`);
   const perMinute = `SELECT date_trunc('minute', to_timestamp(ROWTIME / 1000)) AS period_start, COUNT(*) AS records\nFROM ${from}`;
   return [
     { title: "Preview rows", text: previewStatement(source) },

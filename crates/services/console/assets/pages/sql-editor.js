@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import * as cm from "../vendor/codemirror.js";
+import { withStatement } from "./sql-draft.js";
 import { BUILT_INS, KEYWORDS, TYPES, quoteName, sourceName, splitStatements } from "./sql-language.js";
 
 /** The maximum number of sources in a statement whose columns are loaded for completion. */
@@ -146,8 +147,7 @@ export function createEditor({ text, catalog, onRun, onChange }) {
     /** Adds a statement after the existing text, unless that text already ends with it, and moves the cursor there. */
     append(statement) {
       const existing = current().doc.toString().trimEnd();
-      const separator = `${/--.*$/.test(existing) ? "\n" : ""}${existing.endsWith(";") ? "" : ";"}\n\n`;
-      const insert = existing.endsWith(statement) ? "" : `${existing && separator}${statement}`;
+      const insert = withStatement(existing, statement).slice(existing.length);
       edit({ changes: { from: existing.length, to: current().doc.length, insert }, selection: { anchor: existing.length + insert.length } });
     },
     /** Marks the word at `offset` in a statement, unless the statement has been edited since it ran. */

@@ -4,10 +4,15 @@ import { buildUrl, get, lines, path } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { count, duration, formatLag, plural } from "../lib/format.js";
+import { lagAge } from "../lib/lag.js";
 import { wrappedName } from "../lib/names.js";
 import { badge, button, callout, card, details, emptyState, grid, loading, pageHeader, simpleTable, stats } from "../lib/ui.js";
+import { previewDrop } from "./sql-drop.js";
+import { quoteName } from "./sql-language.js";
 
 const POLL_MS = 3000;
+/** The number of queries whose lag is measured on each poll. The others show their last sample, with its time. */
+const MEASURED_QUERIES_MAX = 20;
 const STATES = { RUNNING: ["Running", "good"], PAUSED: ["Paused", "warn"], ERROR: ["Failed", "bad"] };
 
 /** The reasons for which a query skips a record. `isDeadLetter` is set if the record goes to the dead-letter topic. */
@@ -43,6 +48,24 @@ const sourceLinks = ({ sources }) => sources.map((source, index) => [index > 0 &
 /** A failed expression is not counted, because its row is kept. */
 const droppedCount = ({ skipped }) => Object.entries(skipped).reduce((sum, [reason, n]) => (reason === "failed_expression" ? sum : sum + n), 0);
 
+/** Resolves to `groups` from `/api/groups`, with the current lag instead of the sampled one for those of `queries`. */
+export function withCurrentLag(page, groups, queries) {
+  const measured = new Set(queries.slice(0, MEASURED_QUERIES_MAX).map(({ group }) => group));
+  const measure = async (group) => {
+    // A group is listed without a lag if the user may not describe it.
+    if (!group.lag || !measured.has(group.id)) return group;
+    try {
+      const { lag } = await get(path("api", "groups", group.id), {}, page.signal);
+      // Only a sample is labeled with its time.
+      return { ...group, lag: { ...lag, at_ms: null } };
+    } catch (error) {
+      if (error.name === "AbortError") throw error;
+      return group;
+    }
+  };
+  return Promise.all(groups.map(measure));
+}
+
 /** Creates the view of `/sql/queries`. `header` renders the top of the list. */
 export function queriesView(page, header) {
   const state = { data: null, lags: new Map() };
@@ -51,7 +74,9 @@ export function queriesView(page, header) {
     page.update();
     if (!state.data.queries.length) return;
     const { groups } = await get("/api/groups", {}, page.signal);
-    state.lags = new Map(groups.map(({ id, lag }) => [id, lag]));
+    const selected = state.data.queries.filter(({ id }) => id === page.query.get("query"));
+    const current = await withCurrentLag(page, groups, selected.length ? selected : state.data.queries);
+    state.lags = new Map(current.map(({ id, lag }) => [id, lag]));
   });
   return () => {
     if (!state.data) return [header(), loading(page)];
@@ -81,7 +106,7 @@ function queryList(page, { data: { has_server: hasServer, queries }, lags }) {
       { name: "State", render: stateBadge },
       { name: "Sources", kind: "wide", render: sourceLinks },
       { name: "Sink", kind: "wide", render: (query) => sourceLink(query.sink) },
-      { name: "Lag", kind: "number", render: (query) => formatLag(lags.get(query.group)) },
+      { name: "Lag", kind: "number", render: (query) => lagCell(lags.get(query.group)) },
       hasTimeLag && { name: "Time lag", kind: "number wide", render: (query) => duration(lags.get(query.group)?.seconds) },
       { name: "Dropped", kind: "number wide", render: dropped },
       queries.some((query) => query.can_control)
@@ -91,8 +116,11 @@ function queryList(page, { data: { has_server: hasServer, queries }, lags }) {
   })];
 }
 
+const lagCell = (lag) => [formatLag(lag), lag && lagAge(lag) && h("div.muted", null, lagAge(lag))];
+
 function queryDetails(page, query, lag, queries) {
   const lineage = button("Lineage", { icon: "Workflow", href: buildUrl("/lineage", { focus: `query:${query.id}` }) });
+  const lagHint = lag ? `Unread records ${lagAge(lag) ?? ""}` : "No committed offsets, or no access to the group";
   return [
     pageHeader({
       title: query.id,
@@ -102,7 +130,7 @@ function queryDetails(page, query, lag, queries) {
     }),
     query.error && callout("bad", query.error),
     stats([
-      { label: "Lag", value: formatLag(lag), hint: lag ? "Unread records" : "No committed offsets, or no access to the group" },
+      { label: "Lag", value: formatLag(lag), hint: lagHint },
       Number.isFinite(lag?.seconds) && { label: "Time lag", value: duration(lag.seconds), hint: "Oldest unread record" },
       { label: "Dropped", value: count(droppedCount(query)), hint: "Records since the query was created", tone: droppedCount(query) ? "warn" : null },
     ]),
@@ -133,9 +161,11 @@ function skippedCard({ skipped, dead_letter_topic: topic }) {
 function actionButtons(page, query, queries, small) {
   if (!query.can_control) return null;
 
-  return [query.state === "PAUSED" ? "Resume" : "Pause", "Terminate"].map((verb) => button(verb, {
+  const action = (verb) => button(verb, {
     icon: ACTIONS[verb].icon, kind: ACTIONS[verb].danger && "danger", small, onclick: () => confirmAction(page, verb, query, queries),
-  }));
+  });
+  const drop = () => button("Drop", { icon: "Trash2", kind: "danger", small, onclick: () => confirmDrop(page, query.sink.name) });
+  return [action(query.state === "PAUSED" ? "Resume" : "Pause"), query.is_view ? drop() : action("Terminate")];
 }
 
 function confirmAction(page, verb, query, queries) {
@@ -151,11 +181,37 @@ function confirmAction(page, verb, query, queries) {
       readers.length > 0 && callout("info", `This affects ${plural(readers.length, "query", "queries")} reading ${query.sink.name}: ${readers.join(", ")}`),
     ],
     async submit() {
-      let last = {};
-      await lines("/api/sql", {}, (line) => (last = line), undefined, { statement: `${verb} \`${query.id.replaceAll("`", "``")}\`` });
-      if (!last.end) throw new Error(last.error_message ?? "the connection was lost before the statement finished");
+      await execute(`${verb} \`${query.id.replaceAll("`", "``")}\``);
       if (danger) page.setQuery({}, { replace: true });
       return `Query ${query.id} was ${done}.`;
     },
   });
+}
+
+function confirmDrop(page, name) {
+  const statement = `DROP MATERIALIZED VIEW ${quoteName(name)}`;
+  let isIrreplaceable = false;
+  openDialog(page, {
+    title: `Drop ${name}`,
+    action: "Drop",
+    danger: true,
+    confirmName: name,
+    async review() {
+      const { dropped: [view], effect } = await previewDrop(statement);
+      isIrreplaceable = Boolean(view?.topic && view.lostHistory);
+      return effect;
+    },
+    async submit() {
+      // The server requires these words to delete rows that it cannot compute again, which the dialog has shown.
+      await execute(isIrreplaceable ? `${statement} DELETE TOPIC` : statement);
+      page.setQuery({}, { replace: true });
+      return `View ${name} was dropped.`;
+    },
+  });
+}
+
+async function execute(statement) {
+  let last = {};
+  await lines("/api/sql", {}, (line) => (last = line), undefined, { statement });
+  if (!last.end) throw new Error(last.error_message ?? "the connection was lost before the statement finished");
 }

@@ -5,6 +5,8 @@ import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { badge, button, callout, card, pageHeader, segmented, select, tabs } from "../lib/ui.js";
 import { catalogTree, createCatalog, examplesCard } from "./sql-catalog.js";
+import { Draft } from "./sql-draft.js";
+import { previewDrop } from "./sql-drop.js";
 import { createEditor } from "./sql-editor.js";
 import { addToHistory, historyList } from "./sql-history.js";
 import { errorOffset, mayContainSecret, withoutComments } from "./sql-language.js";
@@ -15,15 +17,10 @@ const URL_STATEMENT_LENGTH_MAX = 2000;
 const RUN_HINT = "Runs the selection, or else the statement at the cursor";
 const OFFSET_RESET = "auto.offset.reset";
 
-/** The effects of the statements that need a confirmation. The first match applies. */
-const DESTRUCTIVE_STATEMENTS = [
-  [/^DROP\b[^]*\bDELETE\s+TOPIC\b/i, "Deletes the definition, the query that created it, and its topic with all records."],
-  [/^DROP\s+MATERIALIZED\b/i, "Deletes the view and its query. If its topic is named after the view, also deletes that topic."],
-  [/^DROP\b/i, "Deletes the definition, and any query that created it. No records of its topic are deleted."],
-  [/^TERMINATE\b/i, "Stops queries permanently, and deletes their state, consumer groups and dead-letter topics."],
-];
+const DESTRUCTIVE = /^(DROP|TERMINATE)\b/i;
+const TERMINATE_EFFECT = "Stops queries permanently, and deletes their state, consumer groups and dead-letter topics.";
 
-/** The editor's text and the results of SET and DEFINE. They survive navigation, until another user logs in. */
+/** The current user's `Draft`. */
 let draft = null;
 
 export function sql(page) {
@@ -40,7 +37,7 @@ export function sql(page) {
   // The draft belongs to a user, so the editor waits for the session.
   const view = () => {
     if (page.session.user && page.session.user !== draft?.user) {
-      draft = { user: page.session.user, text: "", settings: {} };
+      draft = new Draft(page.session);
       workbench = null;
     }
     if (page.session.user) workbench ??= createWorkbench(page);
@@ -70,18 +67,27 @@ class Runner {
 
   /** Runs statements in order until one fails, after a confirmation if any is destructive. */
   run(statements) {
-    const effects = statements.flatMap(({ text }) => {
-      const effect = DESTRUCTIVE_STATEMENTS.find(([pattern]) => pattern.test(withoutComments(text)))?.[1];
-      return effect ? [h("pre", null, text), effect] : [];
-    });
-    if (!effects.length || this.page.session.read_only) return void this.#runAll(statements);
+    const destructive = statements.filter(({ text }) => DESTRUCTIVE.test(withoutComments(text)));
+    if (!destructive.length || this.page.session.read_only) return void this.#runAll(statements);
+
+    const review = async () => {
+      const effects = [];
+      // One at a time, because the server limits the concurrent statements of a user.
+      for (const { text } of destructive) {
+        const isDrop = /^DROP/i.test(withoutComments(text));
+        const effect = isDrop ? (await previewDrop(text, draft.settings)).effect : TERMINATE_EFFECT;
+        effects.push(h("pre", null, text), effect);
+      }
+      const note = "These are the effects as of now. Earlier statements of the script can change those of later ones.";
+      return [effects, destructive.at(-1) !== statements[0] && callout("info", note)];
+    };
     const submit = () => void this.#runAll(statements);
-    openDialog(this.page, { title: "Run a destructive statement", action: "Run", danger: true, review: () => effects, submit });
+    openDialog(this.page, { title: "Run a destructive statement", action: "Run", danger: true, review, submit });
   }
 
   /** Runs a statement from the page's URL with GET, which the server accepts only if the statement changes nothing. */
-  runFromUrl(text) {
-    this.#execute({ text, from: 0 }, (onLine, signal) => lines("/api/sql", { statement: text }, onLine, signal));
+  runFromUrl(statement) {
+    this.#execute(statement, (onLine, signal) => lines("/api/sql", { statement: statement.text }, onLine, signal));
   }
 
   async #runAll(statements) {
@@ -132,8 +138,8 @@ class Runner {
 }
 
 function createWorkbench(page) {
-  const linked = page.query.get("statement")?.replace(/\r\n?/g, "\n");
-  if (linked) draft.text = linked;
+  const linkedText = page.query.get("statement")?.replace(/\r\n?/g, "\n");
+  const linked = linkedText && { text: linkedText, from: draft.include(linkedText) };
   const catalog = createCatalog(page);
   const onChange = (text) => {
     draft.text = text;

@@ -11,10 +11,10 @@ use axum::http::Method;
 use client::TopicMetadata;
 use serde::Serialize;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The response to these statements has the layout that [`Catalog`] expects.
-const STATEMENTS: &str = "SHOW STREAMS; SHOW TABLES; SHOW QUERIES;";
+const STATEMENTS: &str = "SHOW STREAMS; SHOW TABLES; SHOW QUERIES; SHOW VIEWS;";
 
 /// The SQL server's response to [`STATEMENTS`], or null if the cluster has no SQL server.
 pub(super) struct Catalog(Value);
@@ -34,6 +34,10 @@ enum SourceView<'a> {
         kind: &'static str,
         topic: &'a Value,
         format: &'a Value,
+    },
+    PlainView {
+        name: &'a Value,
+        kind: &'static str,
     },
     Topic {
         name: &'a str,
@@ -60,6 +64,8 @@ struct QueryView<'a> {
     error: &'a Value,
     skipped: &'a Value,
     dead_letter_topic: &'a Value,
+    /// Whether the query maintains a materialized view. Such a query is dropped with its view, not terminated.
+    is_view: bool,
     /// Whether the user may pause, resume and terminate the query in this console.
     can_control: bool,
 }
@@ -100,6 +106,7 @@ impl Catalog {
         let topics = ctx.admin.list_topics().await?;
 
         let mut sources: Vec<SourceView<'_>> = self.sources().map(declared_source).collect();
+        sources.extend(self.plain_views());
         sources.extend(topics.iter().map(topic_source));
 
         Ok(ok_json_response(&SourceList {
@@ -131,9 +138,12 @@ impl Catalog {
             ctx.admin.list_topics().await?
         };
 
+        let views = self.sources().filter(|source| source["isView"] == true);
+        let view_names: BTreeSet<_> = views.filter_map(|view| view["name"].as_str()).collect();
+
         let accepts_changes = reason_to_reject_changes(service, &Method::POST).is_none();
         let queries = self.queries().map(|query| {
-            let mut view = query_view(query, &declared_topics, &topics);
+            let mut view = query_view(query, &declared_topics, &view_names, &topics);
             view.can_control &= accepts_changes;
             view
         });
@@ -145,6 +155,15 @@ impl Catalog {
 
     fn sources(&self) -> impl Iterator<Item = &Value> {
         array_items(&self.0[0]["streams"]).chain(array_items(&self.0[1]["tables"]))
+    }
+
+    fn plain_views(&self) -> impl Iterator<Item = SourceView<'_>> {
+        let views = array_items(&self.0[3]["views"]).filter(|view| view["type"] == "VIEW");
+
+        views.map(|view| SourceView::PlainView {
+            name: &view["name"],
+            kind: "plain_view",
+        })
     }
 
     fn queries(&self) -> impl Iterator<Item = &Value> {
@@ -181,6 +200,7 @@ fn topic_source(topic: &TopicMetadata) -> SourceView<'_> {
 fn query_view<'a>(
     query: &'a Value,
     declared_topics: &BTreeMap<&str, &'a str>,
+    view_names: &BTreeSet<&str>,
     topics: &'a [TopicMetadata],
 ) -> QueryView<'a> {
     let mut sources = Vec::new();
@@ -191,6 +211,7 @@ fn query_view<'a>(
         sources.push(QuerySource { name, topic });
     }
 
+    let sink = &query["sinks"][0];
     QueryView {
         id: &query["id"],
         state: &query["state"],
@@ -198,12 +219,13 @@ fn query_view<'a>(
         group: &query["consumerGroupId"],
         sources,
         sink: QuerySink {
-            name: &query["sinks"][0],
+            name: sink,
             topic: &query["sinkKafkaTopics"][0],
         },
         error: &query["queryErrors"][0]["errorMessage"],
         skipped: &query["skippedRecords"],
         dead_letter_topic: &query["deadLetterTopic"],
+        is_view: sink.as_str().is_some_and(|name| view_names.contains(name)),
         can_control: query["canControl"] == true,
     }
 }
