@@ -6,6 +6,7 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::remove_topic_record::RemoveTopicRecord;
 use protocol::messages::topic_record::TopicRecord;
+use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use protocol::metadata_record::MetadataRecord;
 use types::Uuid;
 
@@ -103,6 +104,26 @@ fn topic_and_config_changes_are_logged() {
             "set consumer.session.timeout.ms of group a\\nb to 9",
         ]
     );
+}
+
+#[test]
+fn new_user_is_distinguished_from_a_changed_password() {
+    let mut image = MetadataImage::default();
+
+    for (mechanism, expected) in [
+        (1, "created user ann with a SCRAM-SHA-256 password"),
+        (2, "added a SCRAM-SHA-512 password to user ann"),
+        (1, "changed the SCRAM-SHA-256 password of user ann"),
+    ] {
+        let record = MetadataRecord::UserScramCredential(UserScramCredentialRecord {
+            name: "ann".into(),
+            mechanism,
+            ..UserScramCredentialRecord::default()
+        });
+
+        assert_eq!(describe_changes(&image, &[(record.clone(), 0)]), [expected]);
+        image.apply(&record, &mut MetadataChanges::default());
+    }
 }
 
 #[test]
