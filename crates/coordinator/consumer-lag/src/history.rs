@@ -16,7 +16,8 @@
 mod chunk;
 mod view;
 
-use crate::trend::LagMeasurement;
+use crate::total::LagMeasurement;
+pub use crate::total::TotalLag;
 pub use chunk::{ChunkKind, LagHistoryChunk, LagHistoryRecord, MINUTE_MS};
 pub use view::{LagSeries, build_series};
 
@@ -33,67 +34,6 @@ pub const MAX_RECENT_MINUTES: usize = 60;
 /// Maximum number of partitions for which a group keeps per-partition history. Larger groups keep only per-topic
 /// history.
 pub const PARTITIONS_MAX: usize = 10_000;
-
-/// The total lag of a topic or group, summed over its partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TotalLag {
-    /// The total record lag and the maximum time lag of the partitions.
-    pub lag: LagMeasurement,
-    /// Whether the record lag is an upper bound.
-    pub is_upper_bound: bool,
-    /// Offsets that were deleted before they were read.
-    pub deleted_unread_offsets: u64,
-    /// Number of offsets that cannot be read yet because they follow the start of an open transaction.
-    pub unstable_offsets: u64,
-    /// Number of unreachable partitions.
-    pub unreachable_partitions: usize,
-    /// The wrapping sum of the partitions' [`PartitionLag::position`].
-    pub position: u64,
-}
-
-impl TotalLag {
-    /// Adds a partition's lag.
-    pub fn add_partition(&mut self, count: &PartitionLag, now: Timestamp) {
-        if count.records.is_none() {
-            self.unreachable_partitions += 1;
-        }
-
-        self.accumulate(LagMeasurement {
-            records: count.records,
-            time_lag_ms: count.time_lag_ms(now),
-        });
-        self.is_upper_bound |= count.is_upper_bound;
-        self.deleted_unread_offsets += count.deleted_unread_offsets;
-        self.unstable_offsets += count.unstable_offsets;
-        self.position = self.position.wrapping_add(count.position);
-    }
-
-    /// Adds the totals of `other` to these totals.
-    pub fn merge(&mut self, other: &TotalLag) {
-        self.unreachable_partitions += other.unreachable_partitions;
-        self.accumulate(other.lag);
-        self.is_upper_bound |= other.is_upper_bound;
-        self.deleted_unread_offsets += other.deleted_unread_offsets;
-        self.unstable_offsets += other.unstable_offsets;
-        self.position = self.position.wrapping_add(other.position);
-    }
-
-    /// Returns the lag, which is unknown if that of any partition is.
-    #[must_use]
-    pub fn complete_lag(&self) -> LagMeasurement {
-        if self.unreachable_partitions > 0 {
-            return LagMeasurement::default();
-        }
-        self.lag
-    }
-
-    fn accumulate(&mut self, measure: LagMeasurement) {
-        if let Some(records) = measure.records {
-            self.lag.records = Some(self.lag.records.unwrap_or(0).saturating_add(records));
-        }
-        self.lag.time_lag_ms = self.lag.time_lag_ms.max(measure.time_lag_ms);
-    }
-}
 
 /// A group's most recent lag sample.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -146,12 +86,12 @@ impl GroupLagHistory {
     ) -> LagTrend {
         let mut progress = self.progress;
         progress.observe(now, current, has_members);
-        LagTrend::new(
-            self.recent_totals.iter().copied(),
-            current,
-            progress.activity(now),
-            transaction_wait_ms,
-        )
+        let activity = progress.activity(now);
+
+        let first_minute = activity.rewound_at.map_or(i64::MIN, Self::epoch_minute);
+        let samples = self.recent_totals.iter().copied();
+        let samples = samples.filter(|(minute, _)| *minute >= first_minute);
+        LagTrend::new(samples, current, activity, transaction_wait_ms)
     }
 
     /// Returns the partitions that waited for an open transaction at the last sample.

@@ -17,11 +17,12 @@ mod level;
 mod progress;
 pub mod report;
 pub mod scan;
+mod total;
 pub mod trend;
 
 pub use count::{CommittedOffsetStatus, LogOffsets, PartitionLag, compute_partition_lag};
 pub use history::{GroupLagHistory, LagHistoryChunk, LagHistoryRecord, LagSeries};
 pub use lag_request::{LagRequest, LagResponse};
 pub use scan::{ReadableRecordScanner, ReadableRecords};
-pub use trend::LagMeasurement;
+pub use total::LagMeasurement;
 pub use trend::LagTrend;

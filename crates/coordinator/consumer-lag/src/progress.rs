@@ -4,7 +4,7 @@
 //! before it left, or a partition may have dropped out of the sum because its leader is unavailable.
 
 use crate::count::PartitionLag;
-use crate::history::TotalLag;
+use crate::total::TotalLag;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;

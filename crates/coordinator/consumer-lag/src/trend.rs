@@ -3,8 +3,8 @@
 //! Only committed offsets show whether a group is stalled. Time lag does not: a group that works through records which
 //! were written in one burst has a time lag that grows by one second per second, like a group that consumes nothing.
 
-use crate::history::{GroupLagHistory, TotalLag};
 use crate::progress::{ConsumerActivity, STALLED_AFTER_MS};
+use crate::total::{LagMeasurement, TotalLag};
 
 /// Number of recent per-minute samples used.
 const WINDOW_MINUTES: usize = 10;
@@ -169,9 +169,6 @@ impl LagTrend {
         activity: ConsumerActivity,
         transaction_wait_ms: i64,
     ) -> LagTrend {
-        let first_minute = activity.rewound_at.map(GroupLagHistory::epoch_minute);
-        let samples =
-            samples.filter(|(minute, _)| first_minute.is_none_or(|first| *minute >= first));
         let mut window: Vec<(i64, LagMeasurement)> = samples.rev().take(WINDOW_MINUTES).collect();
         window.reverse();
 
@@ -280,15 +277,6 @@ fn least_squares_slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> 
     }
 
     (variance > 0.0).then(|| covariance / variance)
-}
-
-/// Record lag and time lag at one point in time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LagMeasurement {
-    /// Number of unread records, or `None` if unknown.
-    pub records: Option<u64>,
-    /// Age of the first unread record, in ms.
-    pub time_lag_ms: Option<u64>,
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 //! samples, such as those of fully consumed partitions, take almost no space.
 
 use crate::level;
-use crate::trend::LagMeasurement;
+use crate::total::LagMeasurement;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;

@@ -4,7 +4,7 @@ use super::{
 };
 use crate::count::{LogOffsets, PartitionLag, compute_partition_lag};
 use crate::scan::ReadableRecords;
-use crate::trend::LagMeasurement;
+use crate::total::LagMeasurement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Timestamp;

@@ -1,7 +1,7 @@
 //! Converts chunks into time series for lag history queries.
 
 use super::{ChunkKind, LagHistoryChunk, MINUTE_MS};
-use crate::trend::LagMeasurement;
+use crate::total::LagMeasurement;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
