@@ -4,6 +4,7 @@ mod arg_compat;
 mod broker_queries;
 mod cmd;
 mod invalid_value;
+mod json;
 mod names;
 mod position;
 mod redaction;

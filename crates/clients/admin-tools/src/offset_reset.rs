@@ -1,8 +1,9 @@
 //! Resets a group's offsets: checks the group, resolves a target to an offset within each partition's log, and stores
-//! the new offsets. The caller selects the partitions, looks up their offsets, and words the messages.
+//! the new offsets. The caller selects the partitions and words the messages.
 
+use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 use client::{Admin, CommittedOffset, Error, Isolation, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
 /// The leader epoch of a committed offset for which none is known.
@@ -154,6 +155,81 @@ pub async fn committed_offsets(
     }
 
     Ok(offsets)
+}
+
+/// Looks up the offsets that are needed to resolve `target` in each of `partitions`. `committed` holds the offsets of
+/// the group that is being reset.
+///
+/// # Errors
+///
+/// Fails if a partition's leader does not respond, or if `target` is a group without committed offsets.
+pub async fn look_up_offsets(
+    admin: &Admin,
+    partitions: &BTreeSet<TopicPartition>,
+    committed: &BTreeMap<TopicPartition, i64>,
+    target: &OffsetResetTarget,
+) -> Result<BTreeMap<TopicPartition, PartitionOffsets>, Error> {
+    let requested: Vec<(&str, i32)> = partitions
+        .iter()
+        .map(|(topic, partition)| (topic.as_str(), *partition))
+        .collect();
+    let client = admin.client();
+    let isolation = Isolation::ReadUncommitted;
+    let starts = client
+        .list_offsets(&requested, EARLIEST_TIMESTAMP, isolation)
+        .await?;
+    let ends = client
+        .list_offsets(&requested, LATEST_TIMESTAMP, isolation)
+        .await?;
+    let target_offsets = look_up_target_offsets(admin, &requested, target).await?;
+
+    let mut partition_offsets = BTreeMap::new();
+    for (topic_partition, key) in partitions.iter().zip(&requested) {
+        let offsets = PartitionOffsets {
+            start: starts[key],
+            end: ends[key],
+            committed: committed.get(topic_partition).copied(),
+            target_offset: target_offsets.get(topic_partition).copied(),
+        };
+        partition_offsets.insert(topic_partition.clone(), offsets);
+    }
+    Ok(partition_offsets)
+}
+
+/// Returns the offsets at the target's time, or those of the target's group. Other targets need no lookup.
+async fn look_up_target_offsets(
+    admin: &Admin,
+    partitions: &[(&str, i32)],
+    target: &OffsetResetTarget,
+) -> Result<BTreeMap<TopicPartition, i64>, Error> {
+    match target {
+        OffsetResetTarget::Time(time_ms) => {
+            // Brokers give negative timestamps special meanings.
+            let time_ms = (*time_ms).max(0);
+            let offsets = admin
+                .client()
+                .list_offsets(partitions, time_ms, Isolation::ReadUncommitted)
+                .await?;
+            let owned = offsets
+                .into_iter()
+                .map(|((topic, partition), offset)| ((topic.to_owned(), partition), offset));
+            Ok(owned.collect())
+        }
+        OffsetResetTarget::Group(group) => {
+            let status = group_status(admin, group).await?;
+            let offsets = committed_offsets(admin, group, status.kind).await?;
+            if offsets.is_empty() {
+                return Err(Error::Invalid(format!(
+                    "group {group} does not exist or has no committed offsets"
+                )));
+            }
+            Ok(offsets)
+        }
+        OffsetResetTarget::Earliest
+        | OffsetResetTarget::Latest
+        | OffsetResetTarget::Offset(_)
+        | OffsetResetTarget::Shift(_) => Ok(BTreeMap::new()),
+    }
 }
 
 /// Commits offsets for a group, or sets the start offsets of a share group.

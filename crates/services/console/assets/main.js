@@ -1,6 +1,6 @@
 // Application layout: routing, login, keyboard shortcuts and the stale data warning.
 
-import { ApiError, buildUrl, get, post, remove } from "./lib/api.js";
+import { ApiError, buildUrl, decodeSegment, get, post, remove } from "./lib/api.js";
 import { CLUSTER_NAME, CLUSTER_PREFIX, currentPath, switchCluster, withPrefix } from "./lib/cluster.js";
 import { h, morph } from "./lib/dom.js";
 import { time } from "./lib/format.js";
@@ -349,7 +349,7 @@ async function open() {
 /** Splits a path into decoded segments. A path that cannot be decoded matches no page. */
 function pathSegments(pathname) {
   try {
-    return pathname.split("/").filter(Boolean).map(decodeURIComponent);
+    return pathname.split("/").filter(Boolean).map(decodeSegment);
   } catch {
     return [pathname];
   }

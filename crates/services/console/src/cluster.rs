@@ -3,10 +3,9 @@
 use crate::caller::Caller;
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, JsonInteger, Section, ok_json_response};
-use admin_tools::{ClusterHealth, HealthFinding};
+use admin_tools::{BROKER_TIMEOUT, BrokerReport, ClusterHealth, HealthFinding, NoResponse};
 use client::{
-    Admin, BrokerNode, FeatureLevel, LogDirDescription, PartitionMetadata, QuorumDescription,
-    QuorumReplica,
+    FeatureLevel, LogDirDescription, PartitionMetadata, QuorumDescription, QuorumReplica,
 };
 use serde::Serialize;
 
@@ -96,27 +95,28 @@ struct LeadersElected {
 
 pub(crate) async fn get_cluster(Caller { ctx, .. }: Caller) -> HandlerResult {
     let admin = &ctx.admin;
+    // The requests are sequential, because one that waits for a controller holds up the others on its connection.
+    let health = admin_tools::check_health_with_mirrors(admin).await;
+    if let Err(error) = &health
+        && error.is_retriable()
+    {
+        return Err(error.clone().into());
+    }
+
     let described = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
     let partitions: Vec<&PartitionMetadata> =
         topics.iter().flat_map(|topic| &topic.partitions).collect();
 
-    let mut brokers = Vec::new();
-    for (node, is_fenced) in &described.brokers {
-        let broker = describe_broker(
-            admin,
-            node,
-            *is_fenced,
-            described.controller_id,
-            &partitions,
-        )
-        .await;
-        brokers.push(broker);
-    }
-
-    let features = admin.features().await;
-    let health = admin_tools::check_health_with_mirrors(admin).await;
-    let quorum = admin.describe_quorum().await;
+    let features = match tokio::time::timeout(BROKER_TIMEOUT, admin.features()).await {
+        Ok(features) => features.map(finalized_features).into(),
+        Err(_elapsed) => Section::failed(NoResponse::TimedOut.to_string()),
+    };
+    let reports = admin_tools::query_brokers(admin, &described, 0).await;
+    let brokers = reports
+        .into_iter()
+        .map(|report| broker_view(report, described.controller_id, &partitions))
+        .collect();
 
     let electable = partitions
         .iter()
@@ -126,9 +126,9 @@ pub(crate) async fn get_cluster(Caller { ctx, .. }: Caller) -> HandlerResult {
         brokers,
         partitions: partitions.len(),
         electable: electable.count(),
-        quorum: quorum.map(quorum_view).into(),
+        quorum: quorum_section(&health),
         problems: health.map(health_view).into(),
-        features: features.map(finalized_features).into(),
+        features,
     }))
 }
 
@@ -160,28 +160,13 @@ pub(crate) async fn elect_preferred_leaders(
     }))
 }
 
-/// Queries a broker's log directories and version, and counts its replicas among the cluster's `partitions`.
-async fn describe_broker(
-    admin: &Admin,
-    node: &BrokerNode,
-    is_fenced: bool,
+/// Presents a broker's responses, and counts its replicas among the cluster's `partitions`.
+fn broker_view(
+    report: BrokerReport,
     controller_id: i32,
     partitions: &[&PartitionMetadata],
 ) -> BrokerView {
-    let log_dirs = if is_fenced {
-        Section::failed("the broker is fenced and does not serve requests")
-    } else {
-        let dirs = admin.describe_log_dirs(node.id).await;
-        Section::from(dirs.map(|dirs| dirs.into_iter().map(log_dir_view).collect()))
-    };
-
-    // Apache Kafka reports no version. If the request fails, `log_dirs` already shows that the broker is unreachable.
-    let status = if is_fenced {
-        None
-    } else {
-        admin.broker_status(node.id, 0).await.ok()
-    };
-
+    let node = &report.node;
     let hosted = partitions
         .iter()
         .filter(|partition| partition.replicas.contains(&node.id));
@@ -190,15 +175,18 @@ async fn describe_broker(
         .filter(|partition| partition.leader == node.id);
 
     BrokerView {
-        version: status.and_then(|status| status.version),
+        version: report.version().map(str::to_owned),
         id: node.id,
         address: node.address(),
         rack: node.rack.clone(),
-        is_online: !is_fenced,
+        is_online: report.is_online(),
         is_controller: node.id == controller_id,
-        log_dirs,
         replicas: hosted.count(),
         leaders: led.count(),
+        log_dirs: match report.log_dirs {
+            Ok(dirs) => Section::Loaded(dirs.into_iter().map(log_dir_view).collect()),
+            Err(reason) => Section::failed(reason.to_string()),
+        },
     }
 }
 
@@ -215,7 +203,17 @@ fn log_dir_view(dir: LogDirDescription) -> LogDirView {
     }
 }
 
-fn quorum_view(quorum: QuorumDescription) -> QuorumView {
+fn quorum_section(health: &Result<ClusterHealth, client::Error>) -> Section<QuorumView> {
+    match health.as_ref().map(|health| &health.quorum) {
+        Ok(Some(quorum)) => Section::Loaded(quorum_view(quorum)),
+        Ok(None) => {
+            Section::failed("there is no active controller, or the cluster is older than Kafka 3.3")
+        }
+        Err(error) => Section::failed(error.to_string()),
+    }
+}
+
+fn quorum_view(quorum: &QuorumDescription) -> QuorumView {
     // The response does not include the leader's current time, so use the latest last-caught-up timestamp of any voter.
     // That is the leader's own timestamp, because the leader always reports itself as caught up at the time of its
     // response.

@@ -30,6 +30,17 @@ pub(crate) fn router(services: &[Arc<ConsoleService>]) -> Router {
     router.layer(Extension(api::ClusterNames(names)))
 }
 
+/// Returns the path that a request is routed by. Browsers resolve the segments `.` and `..` however they are encoded,
+/// so pages write these two names with an unencoded `$` before them (`path` in assets/lib/api.js).
+pub(crate) fn routed_path(path: &str) -> String {
+    let segments = path.split('/').map(|segment| match segment {
+        "$." => ".",
+        "$.." => "..",
+        other => other,
+    });
+    normalize_path(&segments.collect::<Vec<_>>().join("/"))
+}
+
 fn cluster_router(service: &Arc<ConsoleService>) -> Router {
     api::router()
         .fallback(serve_page)

@@ -1,16 +1,16 @@
 //! One page of the list of consumer groups, with totals for all groups.
 
+use crate::UserContext;
 use crate::caller::Caller;
-use crate::json_fields::array_items;
+use crate::consumer_lag::{self, total_of_groups};
 use crate::listing::{ListPage, ListRequest, Snapshot, SortKey};
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::snapshots::{GroupRow, GroupSnapshot, TopicConsumer};
-use crate::{UserContext, consumer_lag};
+use admin_tools::lag::{Lag, LagReport, LagStatus, TrendState};
 use client::ListedGroup;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -18,17 +18,6 @@ use tokio::time::Instant;
 
 /// The maximum number of groups that one request describes at a time.
 const MAX_CONCURRENT_DESCRIBES: usize = 16;
-/// The statuses of a group, from best to worst.
-const STATUSES: [&str; 8] = [
-    "caught_up",
-    "keeping_up",
-    "catching_up",
-    "steady",
-    "abandoned",
-    "far_behind",
-    "falling_behind",
-    "stalled",
-];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Column {
@@ -58,7 +47,7 @@ struct GroupRowView<'a> {
     group_type: &'a str,
     state: &'a str,
     members: Option<usize>,
-    lag: &'a Value,
+    lag: Option<&'a LagReport>,
     is_internal: bool,
 }
 
@@ -66,10 +55,10 @@ struct GroupRowView<'a> {
 struct GroupTotals {
     groups: usize,
     active: usize,
-    records: i64,
-    is_upper_bound: bool,
-    /// The longest time lag.
-    seconds: Option<f64>,
+    #[serde(flatten)]
+    lag: Lag,
+    /// When the oldest of the groups' lags was measured, in ms since the Unix epoch.
+    at_ms: Option<i64>,
     with_trend: usize,
     stalled: usize,
     behind: usize,
@@ -82,7 +71,7 @@ impl GroupRow {
             group_type: &self.group.group_type,
             state: &self.group.state,
             members: self.members(),
-            lag: &self.lag,
+            lag: self.lag.as_ref(),
             is_internal: is_internal_group(&self.group),
         }
     }
@@ -95,26 +84,17 @@ impl GroupRow {
         self.members.get().copied().flatten()
     }
 
-    /// Returns the state of the lag trend, if the coordinator knows it.
-    fn trend(&self) -> Option<&str> {
-        self.lag["trend"]["state"]
-            .as_str()
-            .filter(|state| *state != "unknown")
+    fn total_lag(&self) -> Lag {
+        self.lag.as_ref().map(|lag| lag.total).unwrap_or_default()
     }
 
-    /// Returns the status that `lagBadge` in assets/lib/lag.js shows, or an empty string if it shows none.
-    fn status(&self) -> &str {
-        if self.lag["records"] == 0 {
-            return "caught_up";
-        }
+    fn has_trend(&self) -> bool {
+        let trend = self.lag.as_ref().and_then(|lag| lag.trend.as_ref());
+        trend.is_some_and(|trend| trend.state != TrendState::Unknown)
+    }
 
-        let is_far_behind = self.lag["seconds"]
-            .as_f64()
-            .is_some_and(|seconds| seconds >= consumer_lag::FAR_BEHIND_SECONDS);
-        match self.trend() {
-            None | Some("steady") if is_far_behind => "far_behind",
-            trend => trend.unwrap_or_default(),
-        }
+    fn status(&self) -> Option<LagStatus> {
+        self.lag.as_ref()?.status
     }
 
     fn sort_key(&self, column: Column) -> Option<SortKey<'_>> {
@@ -124,12 +104,12 @@ impl GroupRow {
             Column::Type => Some(SortKey::Text(&self.group.group_type)),
             Column::State => Some(SortKey::Text(&self.group.state)),
             Column::Members => self.members().map(number),
-            Column::Lag => self.lag["records"].as_f64().map(SortKey::Number),
-            Column::TimeLag => self.lag["seconds"].as_f64().map(SortKey::Number),
-            Column::Trend => STATUSES
-                .iter()
-                .position(|status| *status == self.status())
-                .map(number),
+            Column::Lag => self
+                .total_lag()
+                .records
+                .map(|records| SortKey::Number(records as f64)),
+            Column::TimeLag => self.total_lag().seconds.map(SortKey::Number),
+            Column::Trend => self.status().map(|status| number(status as usize)),
         }
     }
 }
@@ -180,18 +160,21 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
 fn totals(groups: &[&GroupRow]) -> GroupTotals {
     let count =
         |is_counted: fn(&GroupRow) -> bool| groups.iter().filter(|row| is_counted(row)).count();
-    let record_lags = groups.iter().filter_map(|row| row.lag["records"].as_i64());
-    let time_lags = groups.iter().filter_map(|row| row.lag["seconds"].as_f64());
+    let sample_times = groups.iter().filter_map(|row| row.lag.as_ref()?.at_ms);
 
     GroupTotals {
         groups: groups.len(),
         active: count(GroupRow::is_active),
-        records: record_lags.fold(0, i64::saturating_add),
-        is_upper_bound: groups.iter().any(|row| row.lag["is_upper_bound"] == true),
-        seconds: time_lags.reduce(f64::max),
-        with_trend: count(|row| row.trend().is_some()),
-        stalled: count(|row| row.status() == "stalled"),
-        behind: count(|row| matches!(row.status(), "falling_behind" | "far_behind")),
+        lag: total_of_groups(groups.iter().map(|row| row.total_lag())),
+        at_ms: sample_times.min(),
+        with_trend: count(GroupRow::has_trend),
+        stalled: count(|row| matches!(row.status(), Some(LagStatus::Stalled | LagStatus::Blocked))),
+        behind: count(|row| {
+            matches!(
+                row.status(),
+                Some(LagStatus::FallingBehind | LagStatus::FarBehind)
+            )
+        }),
     }
 }
 
@@ -240,12 +223,11 @@ async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {
     let mut groups = Vec::new();
     let mut consumers = BTreeMap::new();
 
-    for (mut group, lag) in consumer_lag::list_groups_with_lag(ctx).await? {
-        let lag = lag.unwrap_or_default();
-        add_consumer(&mut consumers, &group.id, &lag);
+    for (group, lag) in consumer_lag::list_groups_with_lag(ctx).await? {
+        if let Some(lag) = &lag {
+            add_consumer(&mut consumers, &group.id, lag);
+        }
 
-        // The snapshot keeps only the parsed form.
-        group.lag = None;
         groups.push(GroupRow {
             lowercase_id: group.id.to_lowercase(),
             group,
@@ -255,23 +237,25 @@ async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {
     }
 
     for topic_consumers in consumers.values_mut() {
-        topic_consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.records));
+        topic_consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.lag.records));
     }
     Ok(GroupSnapshot { groups, consumers })
 }
 
 /// Adds a group to the consumers of each topic in its lag summary.
-fn add_consumer(consumers: &mut BTreeMap<String, Vec<TopicConsumer>>, group_id: &str, lag: &Value) {
-    for topic in array_items(&lag["topics"]) {
-        let Some(name) = topic["topic"].as_str() else {
-            continue;
-        };
-
+fn add_consumer(
+    consumers: &mut BTreeMap<String, Vec<TopicConsumer>>,
+    group_id: &str,
+    lag: &LagReport,
+) {
+    for topic in &lag.topics {
         let consumer = TopicConsumer {
             id: group_id.to_owned(),
-            records: topic["records"].as_i64(),
-            is_upper_bound: topic["is_upper_bound"] == true,
+            lag: topic.lag,
         };
-        consumers.entry(name.to_owned()).or_default().push(consumer);
+        consumers
+            .entry(topic.topic.clone())
+            .or_default()
+            .push(consumer);
     }
 }

@@ -1,12 +1,12 @@
 //! Group pages: the list of groups with their lag, and one group's members, offsets and rebalances.
 
 use crate::caller::Caller;
-use crate::consumer_lag;
-use crate::consumer_lag::parse_coordinator_json;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, ok_empty_response, ok_json_response};
+use crate::{consumer_lag, timestamps};
+use admin_tools::lag::{LagReport, current_lag};
 use axum::extract::Path;
-use client::{GroupDescription, GroupMember};
+use client::{DescribeGroupOptions, GroupDescription, GroupMember};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ struct ListedGroupView {
     group_type: String,
     state: String,
     protocol: String,
-    lag: Option<Value>,
+    lag: Option<LagReport>,
     is_internal: bool,
 }
 
@@ -36,7 +36,7 @@ struct GroupView<'a> {
     assignor: &'a str,
     coordinator: i32,
     members: Vec<MemberView<'a>>,
-    lag: Value,
+    lag: LagReport,
     rebalances: Value,
 }
 
@@ -74,7 +74,12 @@ pub(crate) async fn get_group(
 ) -> HandlerResult {
     let since_ms = query.get_parsed::<u64>("since")?.unwrap_or(0);
     let options = json!({"since_ms": since_ms, "topic": query.get("topic")});
-    let (description, lag) = consumer_lag::describe_with_lag(&ctx, &group, &options).await?;
+    let extras = DescribeGroupOptions {
+        rebalance_history: true,
+        lag: Some(options.to_string()),
+    };
+    let description = ctx.admin.describe_group_with(&group, &extras).await?;
+    let lag = current_lag(&ctx.admin, &description, timestamps::now_ms).await?;
 
     Ok(ok_json_response(&GroupView {
         id: &description.id,
@@ -105,7 +110,12 @@ fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
         return Ok(Value::Null);
     };
 
-    let mut history = parse_coordinator_json(json)?;
+    let mut history: Value = serde_json::from_str(json).map_err(|error| {
+        HttpError::new(
+            502,
+            format!("failed to parse the group coordinator's response: {error}"),
+        )
+    })?;
     if let Some(rebalances) = history.as_array_mut() {
         rebalances.reverse();
     }

@@ -58,7 +58,7 @@ use axum::http::HeaderValue;
 use axum::middleware::map_response;
 use axum::response::Response;
 pub use connect_workers::{ConnectWorkers, ConnectWorkersError};
-use http_server::{Listener, normalize_path, route_by};
+use http_server::{Listener, route_by};
 pub use masking::MaskingRules;
 pub use oidc::{OidcConfig, OidcTokenKind};
 use service::start_service;
@@ -105,7 +105,7 @@ pub async fn serve(listener: Listener, clusters: Vec<Cluster>) -> std::io::Error
         .map(|cluster| start_service(cluster, is_public))
         .collect();
 
-    let router = route_by(normalize_path, clusters::router(&services));
+    let router = route_by(clusters::routed_path, clusters::router(&services));
     http_server::serve(listener, router.layer(map_response(add_default_headers))).await
 }
 

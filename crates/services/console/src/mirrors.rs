@@ -3,6 +3,7 @@
 use crate::UserContext;
 use crate::caller::Caller;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use admin_tools::{MirrorReport, MirrorTotals};
 use axum::extract::Path;
 use client::protocol::messages::describe_mirrors_response::DescribedMirror;
 use client::{Error, ErrorCode};
@@ -27,9 +28,8 @@ struct MirrorSummary<'a> {
 #[derive(Serialize)]
 struct ProgressSummary<'a> {
     topic_count: usize,
-    lag: u64,
-    time_lag_ms: i64,
-    failed_partitions: usize,
+    #[serde(flatten)]
+    totals: MirrorTotals,
     problems: &'a [Cow<'a, str>],
 }
 
@@ -47,7 +47,7 @@ pub(crate) async fn get_mirror(
     let mirror = ctx.admin.describe_mirrors(Some(&name)).await?.pop();
     let mirror =
         mirror.ok_or_else(|| HttpError::new(404, format!("mirror {name} does not exist")))?;
-    Ok(ok_json_response(&admin_tools::mirror_to_json(&mirror)))
+    Ok(ok_json_response(&MirrorReport::new(&mirror)))
 }
 
 /// Returns the topic configs that a mirror copies from its source, or `None` if the user cannot see the mirror.
@@ -79,15 +79,10 @@ pub(crate) async fn copied_configs(
 }
 
 fn summarize<'a>(mirror: &'a DescribedMirror<'_>) -> MirrorSummary<'a> {
-    let progress = mirror.progress.as_ref().map(|progress| {
-        let lag = progress.lag();
-        ProgressSummary {
-            topic_count: progress.topics.len(),
-            lag: lag.records,
-            time_lag_ms: lag.time_ms,
-            failed_partitions: lag.failed_partitions,
-            problems: &progress.problems,
-        }
+    let progress = mirror.progress.as_ref().map(|progress| ProgressSummary {
+        topic_count: progress.topics.len(),
+        totals: MirrorTotals::of_mirror(progress),
+        problems: &progress.problems,
     });
 
     MirrorSummary {

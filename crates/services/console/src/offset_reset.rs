@@ -1,21 +1,39 @@
 //! Resets a group's offsets in two steps: one request returns a plan that previews the change, and a second request
 //! executes it.
 //!
-//! The plan includes the group's current offsets, so you can undo a reset by resetting to those offsets.
+//! The plan includes the group's current offsets. The second request can repeat them, and fails if they have changed.
+//! A reset then has the effect that was previewed, and resetting to those offsets undoes it.
 
+use crate::UserContext;
 use crate::caller::Caller;
 use crate::query::JsonBody;
-use crate::response::{self, HandlerResult, HttpError, ok_json_response};
-use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
+use crate::response::{HandlerResult, HttpError, JsonInteger, ok_json_response};
 use admin_tools::offset_reset::{
-    GroupKind, GroupStatus, OffsetResetTarget, PartitionOffsets, committed_offsets, group_status,
+    GroupKind, GroupStatus, OffsetResetTarget, committed_offsets, group_status, look_up_offsets,
     set_offsets,
 };
 use axum::extract::Path;
-use client::{Isolation, TopicPartition};
+use client::TopicPartition;
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
+
+#[derive(Serialize)]
+struct ResetPlan {
+    moves: Vec<PlannedMove>,
+    error_message: Option<String>,
+}
+
+#[derive(Serialize)]
+struct PlannedMove {
+    topic: String,
+    partition: i32,
+    from: Option<JsonInteger>,
+    to: Option<JsonInteger>,
+    start: JsonInteger,
+    end: JsonInteger,
+}
 
 /// Returns the offsets that a reset would set, and the reason that it cannot be executed now, if any.
 pub(crate) async fn plan_reset(
@@ -29,21 +47,23 @@ pub(crate) async fn plan_reset(
     let partitions = selected_partitions(&ctx, &body["topics"], &committed).await?;
 
     let mut moves = Vec::new();
-    for (topic_partition, offsets) in
-        look_up_offsets(&ctx, &partitions, &committed, &target).await?
+    for ((topic, partition), offsets) in
+        look_up_offsets(&ctx.admin, &partitions, &committed, &target).await?
     {
-        let (topic, partition) = topic_partition;
-        moves.push(json!({
-            "topic": topic,
-            "partition": partition,
-            "from": offsets.committed.map(response::json_integer),
-            "to": target.offset(&offsets).map(response::json_integer),
-            "start": response::json_integer(offsets.start),
-            "end": response::json_integer(offsets.end),
-        }));
+        moves.push(PlannedMove {
+            topic,
+            partition,
+            from: offsets.committed.map(JsonInteger),
+            to: target.offset(&offsets).map(JsonInteger),
+            start: JsonInteger(offsets.start),
+            end: JsonInteger(offsets.end),
+        });
     }
 
-    let plan = json!({"moves": moves, "error_message": blocked_reason(&group, status)});
+    let plan = ResetPlan {
+        moves,
+        error_message: blocked_reason(&group, status),
+    };
     Ok(ok_json_response(&plan))
 }
 
@@ -68,7 +88,7 @@ fn parse_target(to: &Value) -> Result<OffsetResetTarget, HttpError> {
     let group = to["group"].as_str();
     match (offset, time, shift, group) {
         (Some(offset @ 0..), None, None, None) => Ok(OffsetResetTarget::Offset(offset)),
-        (None, Some(time @ 0..), None, None) => Ok(OffsetResetTarget::Time(time)),
+        (None, Some(time), None, None) => Ok(OffsetResetTarget::Time(time)),
         (None, None, Some(shift), None) => Ok(OffsetResetTarget::Shift(shift)),
         (None, None, None, Some(group)) => Ok(OffsetResetTarget::Group(group.to_owned())),
         _ => Err(invalid()),
@@ -77,74 +97,14 @@ fn parse_target(to: &Value) -> Result<OffsetResetTarget, HttpError> {
 
 /// Returns the reason that the group's offsets cannot be reset now, if any.
 fn blocked_reason(group: &str, status: GroupStatus) -> Option<String> {
-    let members = status.member_count;
-    if members == 0 {
-        return None;
-    }
-
-    Some(format!(
-        "{group} has {members} members: stop them first, or their commits would undo the offset reset"
-    ))
-}
-
-/// Looks up the offsets that are needed to resolve `target` in each partition.
-async fn look_up_offsets<'p>(
-    ctx: &UserContext,
-    partitions: &'p BTreeSet<TopicPartition>,
-    committed: &BTreeMap<TopicPartition, i64>,
-    target: &OffsetResetTarget,
-) -> Result<Vec<(&'p TopicPartition, PartitionOffsets)>, HttpError> {
-    let requested: Vec<(&str, i32)> = partitions
-        .iter()
-        .map(|(topic, partition)| (topic.as_str(), *partition))
-        .collect();
-    let isolation = Isolation::ReadUncommitted;
-    let starts = ctx
-        .client
-        .list_offsets(&requested, EARLIEST_TIMESTAMP, isolation)
-        .await?;
-    let ends = ctx
-        .client
-        .list_offsets(&requested, LATEST_TIMESTAMP, isolation)
-        .await?;
-
-    let target_offsets = look_up_target_offsets(ctx, &requested, target).await?;
-
-    let mut partition_offsets = Vec::new();
-    for (topic_partition, key) in partitions.iter().zip(&requested) {
-        let offsets = PartitionOffsets {
-            start: starts[key],
-            end: ends[key],
-            committed: committed.get(topic_partition).copied(),
-            target_offset: target_offsets.get(topic_partition).copied(),
-        };
-        partition_offsets.push((topic_partition, offsets));
-    }
-    Ok(partition_offsets)
-}
-
-/// Returns the offsets at the target's time, or those of the target's group. Other targets need no lookup.
-async fn look_up_target_offsets(
-    ctx: &UserContext,
-    partitions: &[(&str, i32)],
-    target: &OffsetResetTarget,
-) -> Result<BTreeMap<TopicPartition, i64>, HttpError> {
-    match target {
-        OffsetResetTarget::Time(time) => {
-            let offsets = ctx
-                .client
-                .list_offsets(partitions, *time, Isolation::ReadUncommitted)
-                .await?;
-            let owned = offsets
-                .into_iter()
-                .map(|((topic, partition), offset)| ((topic.to_owned(), partition), offset));
-            Ok(owned.collect())
-        }
-        OffsetResetTarget::Group(group) => {
-            let status = group_status(&ctx.admin, group).await?;
-            Ok(committed_offsets(&ctx.admin, group, status.kind).await?)
-        }
-        _ => Ok(BTreeMap::new()),
+    match status.member_count {
+        0 => None,
+        1 => Some(format!(
+            "{group} has 1 member: stop it first, or its commits would undo the offset reset"
+        )),
+        members => Some(format!(
+            "{group} has {members} members: stop them first, or their commits would undo the offset reset"
+        )),
     }
 }
 
@@ -192,12 +152,21 @@ pub(crate) async fn execute_reset(
     Path(group): Path<String>,
     JsonBody(body): JsonBody,
 ) -> HandlerResult {
-    let OffsetChanges { to_set, to_delete } = parse_offset_changes(&body["offsets"])?;
+    let OffsetChanges {
+        to_set,
+        to_delete,
+        expected,
+    } = parse_offset_changes(&body["offsets"])?;
     let change_count = to_set.len() + to_delete.len();
 
     let status = group_status(&ctx.admin, &group).await?;
     if let Some(reason) = blocked_reason(&group, status) {
         return Err(HttpError::new(409, reason));
+    }
+
+    if !expected.is_empty() {
+        let committed = committed_offsets(&ctx.admin, &group, status.kind).await?;
+        check_unchanged(&expected, &committed)?;
     }
 
     match status.kind {
@@ -225,9 +194,29 @@ pub(crate) async fn execute_reset(
 struct OffsetChanges {
     to_set: BTreeMap<TopicPartition, i64>,
     to_delete: Vec<TopicPartition>,
+    /// The offsets that the request assumes the group to have. `None` stands for no committed offset.
+    expected: BTreeMap<TopicPartition, Option<i64>>,
 }
 
-/// Parses the `offsets` field of a request. An entry whose `to` is null deletes the committed offset.
+fn check_unchanged(
+    expected: &BTreeMap<TopicPartition, Option<i64>>,
+    committed: &BTreeMap<TopicPartition, i64>,
+) -> Result<(), HttpError> {
+    let changed = expected
+        .iter()
+        .find(|(key, offset)| committed.get(*key) != offset.as_ref());
+    let Some(((topic, partition), _)) = changed else {
+        return Ok(());
+    };
+
+    let reason = format!(
+        "the group's offset in {topic}-{partition} has changed since the preview, so nothing was reset: review again"
+    );
+    Err(HttpError::new(409, reason))
+}
+
+/// Parses the `offsets` field of a request. An entry whose `to` is null deletes the committed offset. `from` is
+/// optional.
 fn parse_offset_changes(entries: &Value) -> Result<OffsetChanges, HttpError> {
     let invalid = || {
         HttpError::bad_request(
@@ -242,12 +231,24 @@ fn parse_offset_changes(entries: &Value) -> Result<OffsetChanges, HttpError> {
         let partition = i32::try_from(partition).map_err(|_| invalid())?;
         let topic_partition = (topic.to_owned(), partition);
 
-        if entry["to"].is_null() {
-            changes.to_delete.push(topic_partition);
-        } else if let Some(offset @ 0..) = entry["to"].as_i64() {
-            changes.to_set.insert(topic_partition, offset);
-        } else {
-            return Err(invalid());
+        // An offset that a double cannot hold is a string, as in the plan.
+        let parse_offset = |offset: &Value| match offset {
+            Value::Null => Ok(None),
+            Value::String(digits) => digits.parse().map(Some).map_err(|_| invalid()),
+            number => number.as_i64().map(Some).ok_or_else(invalid),
+        };
+        if let Some(from) = entry.get("from") {
+            changes
+                .expected
+                .insert(topic_partition.clone(), parse_offset(from)?);
+        }
+
+        match parse_offset(&entry["to"])? {
+            None => changes.to_delete.push(topic_partition),
+            Some(offset @ 0..) => {
+                changes.to_set.insert(topic_partition, offset);
+            }
+            Some(_) => return Err(invalid()),
         }
     }
     Ok(changes)
@@ -285,8 +286,49 @@ async fn delete_share_offsets(
 
 #[cfg(test)]
 mod tests {
-    use super::{OffsetResetTarget, PartitionOffsets, parse_target};
+    use super::{
+        GroupKind, GroupStatus, OffsetResetTarget, blocked_reason, check_unchanged,
+        parse_offset_changes, parse_target,
+    };
+    use admin_tools::offset_reset::PartitionOffsets;
     use serde_json::json;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn reset_is_rejected_if_an_offset_has_changed_since_its_preview() {
+        let committed = BTreeMap::from([(("t".to_owned(), 0), 119)]);
+        let is_accepted = |entry| {
+            let changes = parse_offset_changes(&json!([entry])).unwrap();
+            check_unchanged(&changes.expected, &committed).is_ok()
+        };
+
+        assert!(is_accepted(
+            json!({"topic": "t", "partition": 0, "from": 119, "to": 0})
+        ));
+        assert!(is_accepted(
+            json!({"topic": "t", "partition": 1, "from": null, "to": 0})
+        ));
+        assert!(is_accepted(json!({"topic": "t", "partition": 0, "to": 0})));
+        assert!(!is_accepted(
+            json!({"topic": "t", "partition": 0, "from": 10, "to": 0})
+        ));
+        assert!(!is_accepted(
+            json!({"topic": "t", "partition": 0, "from": null, "to": 0})
+        ));
+    }
+
+    #[test]
+    fn one_member_is_singular() {
+        let status = GroupStatus {
+            kind: GroupKind::Consumer,
+            member_count: 1,
+        };
+        assert!(
+            blocked_reason("g", status)
+                .unwrap()
+                .starts_with("g has 1 member: stop it")
+        );
+    }
 
     #[test]
     fn reset_targets_are_clamped_to_the_log() {

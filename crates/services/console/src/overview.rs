@@ -10,30 +10,17 @@ use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, Section, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, timestamps};
-use admin_tools::{ClusterHealth, HealthFinding};
-use client::{BrokerNode, BrokerStatus, Error, ErrorCode, Isolation, LogDirDescription};
-use futures_util::future::join_all;
+use admin_tools::{BrokerReport, ClusterHealth, HealthFinding};
+use client::{Error, ErrorCode, Isolation, LogDirDescription};
 use groups::GroupsSummary;
 use history::ClusterHistory;
 use notice::{Notice, Severity};
 use serde::Serialize;
-use std::time::Duration;
 
 /// The overview reports a disk when the fraction of its space that is used exceeds this ratio.
 const MAX_USED_DISK_RATIO: f64 = 0.9;
 const DEFAULT_PERIOD_MS: i64 = 900_000;
 const MAX_PERIOD_MS: i64 = 86_400_000;
-/// How long to wait for one broker, so that an unresponsive broker does not hold up the page.
-const BROKER_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// One broker's responses to the overview's requests.
-struct BrokerReport {
-    node: BrokerNode,
-    /// `None` if the broker is fenced or did not respond.
-    status: Option<BrokerStatus>,
-    /// `None` also if the user may not describe the cluster.
-    log_dirs: Option<Vec<LogDirDescription>>,
-}
 
 #[derive(Serialize)]
 struct Overview<'a> {
@@ -103,7 +90,8 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
         return Err(error.clone().into());
     }
 
-    let brokers = query_brokers(&ctx, period_ms).await?;
+    let described = ctx.admin.describe_cluster().await?;
+    let brokers = admin_tools::query_brokers(&ctx.admin, &described, period_ms).await;
 
     let health = report_health(&ctx, health, &brokers).await?;
     let mut notices = health.notices;
@@ -120,7 +108,7 @@ pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> Ha
 
     let histories: Vec<_> = brokers
         .iter()
-        .filter_map(|broker| broker.status.as_ref()?.history.as_ref())
+        .filter_map(|broker| broker.status.as_ref().ok()?.history.as_ref())
         .collect();
     let history = history::merge(&histories, period_ms);
     // Without a history, the page derives the rate of incoming records from the end offsets.
@@ -174,7 +162,7 @@ async fn report_health(
     };
 
     let topics = ctx.admin.list_topics().await?;
-    let offline = brokers.iter().filter(|broker| broker.status.is_none());
+    let offline = brokers.iter().filter(|broker| !broker.is_online());
     let offline_ids: Vec<i32> = offline.map(|broker| broker.node.id).collect();
 
     Ok(HealthReport {
@@ -190,46 +178,6 @@ async fn report_health(
     })
 }
 
-/// Queries all brokers concurrently.
-async fn query_brokers(ctx: &UserContext, period_ms: i64) -> Result<Vec<BrokerReport>, Error> {
-    let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
-    let queries = nodes.map(|(node, is_fenced)| query_broker(ctx, node, is_fenced, period_ms));
-
-    Ok(join_all(queries).await)
-}
-
-/// Requests a broker's status and log directories. The report omits whatever fails or does not arrive in time.
-async fn query_broker(
-    ctx: &UserContext,
-    node: BrokerNode,
-    is_fenced: bool,
-    period_ms: i64,
-) -> BrokerReport {
-    let mut report = BrokerReport {
-        node,
-        status: None,
-        log_dirs: None,
-    };
-    if is_fenced {
-        return report;
-    }
-
-    // The page shows what is missing, and the health check reports why a broker is unreachable.
-    let query = async {
-        report.status = ctx
-            .admin
-            .broker_status(report.node.id, period_ms)
-            .await
-            .ok();
-        if report.status.is_some() {
-            report.log_dirs = ctx.admin.describe_log_dirs(report.node.id).await.ok();
-        }
-    };
-    tokio::time::timeout(BROKER_TIMEOUT, query).await.ok();
-
-    report
-}
-
 fn broker_summary(report: &BrokerReport) -> BrokerSummary<'_> {
     let BrokerReport {
         node,
@@ -239,16 +187,14 @@ fn broker_summary(report: &BrokerReport) -> BrokerSummary<'_> {
     let dirs = || log_dirs.iter().flatten();
     let replicas = || dirs().flat_map(|dir| &dir.replicas);
 
-    let has_log_dirs = log_dirs.is_some();
+    let has_log_dirs = log_dirs.is_ok();
     BrokerSummary {
         id: node.id,
         address: node.address(),
         rack: node.rack.as_deref(),
-        is_online: status.is_some(),
-        version: status.as_ref().and_then(|status| status.version.as_deref()),
-        has_history: status
-            .as_ref()
-            .is_some_and(|status| status.history.is_some()),
+        is_online: report.is_online(),
+        version: report.version(),
+        has_history: status.as_ref().is_ok_and(|status| status.history.is_some()),
         replicas: has_log_dirs.then(|| replicas().count()),
         bytes: has_log_dirs.then(|| replicas().map(|replica| replica.size_bytes).sum()),
         disk_used: dirs().filter_map(used_ratio).reduce(f64::max),

@@ -1,11 +1,12 @@
 //! The state of a reassignment plan that runs in the background, and the progress of its partitions.
 //!
-//! A plan starts as running, and ends as completed, stopped or failed. This module does no I/O.
+//! A plan starts as running, and ends as completed, stopped or failed. Moves that the user adds while it runs are
+//! queued, and become part of it. This module does no I/O.
 
-use admin_tools::plan::PlannedReassignment;
+use admin_tools::plan::{ExecutionOptions, PlannedReassignment, Schedule};
 use client::{Reassignment, TopicMetadata};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 use types::CollectMap;
@@ -13,6 +14,8 @@ use types::CollectMap;
 /// A plan that the console executes, or has executed, in the background.
 pub(crate) struct PlanExecution {
     plan: Vec<PlannedReassignment>,
+    /// The parts of `plan` that have not started. A partition is in at most one part, which limits their number.
+    queue: VecDeque<(Schedule, ExecutionOptions)>,
     state: ExecutionState,
     /// The latest progress report, or the error.
     status: String,
@@ -31,15 +34,52 @@ pub(crate) enum ExecutionState {
 }
 
 impl PlanExecution {
-    /// Creates a running execution. [`PlanExecution::request_stop`] notifies `stop`.
-    pub(crate) fn new(plan: Vec<PlannedReassignment>, stop: Arc<Notify>) -> PlanExecution {
+    /// Creates a running execution without moves. [`PlanExecution::request_stop`] notifies `stop`.
+    pub(crate) fn new(stop: Arc<Notify>) -> PlanExecution {
         PlanExecution {
-            plan,
+            plan: Vec::new(),
+            queue: VecDeque::new(),
             state: ExecutionState::Running,
             status: String::new(),
             stop,
             final_progress: None,
         }
+    }
+
+    /// Returns the first of `moves` whose partition is already part of the plan.
+    pub(crate) fn first_repeated<'m>(
+        &self,
+        moves: &'m [PlannedReassignment],
+    ) -> Option<&'m PlannedReassignment> {
+        let key = |planned: &PlannedReassignment| {
+            (planned.current.topic.clone(), planned.current.partition)
+        };
+        let planned: BTreeSet<_> = self.plan.iter().map(key).collect();
+        moves.iter().find(|added| planned.contains(&key(added)))
+    }
+
+    /// Adds `moves`, which `schedule` orders, after all others.
+    pub(crate) fn enqueue(
+        &mut self,
+        moves: Vec<PlannedReassignment>,
+        schedule: Schedule,
+        options: ExecutionOptions,
+    ) {
+        assert!(
+            self.is_running(),
+            "moves were added to a plan that has ended"
+        );
+        self.plan.extend(moves);
+        self.queue.push_back((schedule, options));
+    }
+
+    /// Returns the next part of the plan. If there is none, the plan is completed.
+    pub(crate) fn next_part(&mut self) -> Option<(Schedule, ExecutionOptions)> {
+        let part = self.queue.pop_front();
+        if part.is_none() {
+            self.record_state(ExecutionState::Completed, "");
+        }
+        part
     }
 
     pub(crate) fn record_state(&mut self, state: ExecutionState, status: &str) {
@@ -146,7 +186,8 @@ impl ClusterProgress {
         }
     }
 
-    /// Measures the progress of `plan`. A partition is done if it has its target replicas and is not being reassigned.
+    /// Measures the progress of `plan`. A partition is done if it has its target replicas and is not being reassigned,
+    /// or if it has been deleted.
     fn plan_progress(&self, plan: &[PlannedReassignment]) -> PlanProgress {
         let running: BTreeMap<_, _> = self
             .running
@@ -170,7 +211,10 @@ impl ClusterProgress {
                 let copied_bytes = self.running_move(reassignment).copied_bytes;
                 progress.copied_bytes += copied_bytes.min(planned_bytes);
                 progress.moving.push(format!("{topic}-{partition}"));
-            } else if current_replicas.get(&(topic, partition)) == Some(&&planned.target_replicas) {
+            } else if current_replicas
+                .get(&(topic, partition))
+                .is_none_or(|replicas| **replicas == planned.target_replicas)
+            {
                 progress.done += 1;
                 progress.copied_bytes += planned_bytes;
             }
@@ -191,4 +235,52 @@ impl ClusterProgress {
 
 pub(crate) fn bytes_to_copy(planned: &PlannedReassignment) -> u64 {
     planned.current.size_bytes * planned.added_replicas().count() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        ClusterProgress, ExecutionOptions, PlanExecution, PlannedReassignment, ReplicaSizes,
+        Schedule,
+    };
+    use admin_tools::plan::{ClusterLoad, Reason, ReplicaAssignment};
+    use std::sync::Arc;
+
+    fn moves(partition: i32) -> Vec<PlannedReassignment> {
+        let current = ReplicaAssignment {
+            topic: "t".to_owned(),
+            partition,
+            replicas: vec![1],
+            size_bytes: 7,
+        };
+        vec![PlannedReassignment {
+            current,
+            target_replicas: vec![2],
+            reason: Reason::Requested,
+        }]
+    }
+
+    #[test]
+    fn plan_completes_only_after_its_queued_moves() {
+        let mut execution = PlanExecution::new(Arc::default());
+        for partition in 0..2 {
+            assert!(execution.first_repeated(&moves(partition)).is_none());
+            let schedule = Schedule::new(&ClusterLoad::default(), moves(partition));
+            execution.enqueue(moves(partition), schedule, ExecutionOptions::default());
+        }
+        assert!(execution.first_repeated(&moves(0)).is_some());
+
+        let steps = [(); 3].map(|()| (execution.next_part().is_some(), execution.is_running()));
+        assert_eq!(steps, [(true, true), (true, true), (false, false)]);
+    }
+
+    #[test]
+    fn deleted_partition_counts_as_done() {
+        let cluster = ClusterProgress {
+            running: Vec::new(),
+            topics: Vec::new(),
+            sizes: ReplicaSizes::new(),
+        };
+        assert_eq!(cluster.plan_progress(&moves(0)).done, 1);
+    }
 }

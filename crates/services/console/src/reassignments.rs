@@ -295,9 +295,15 @@ async fn start_reassignments(
 ) -> Result<(), HttpError> {
     let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
     let plan = requested_plan(&cluster, moves)?;
-    admin_tools::plan::check_plan_can_start(&ctx.admin, drained)
-        .await
-        .map_err(conflict_if_invalid)?;
+    if !ctx.has_running_plan() {
+        admin_tools::plan::check_plan_can_start(&ctx.admin, drained)
+            .await
+            .map_err(conflict_if_invalid)?;
+    } else if drained.is_some() {
+        // The running plan may still put replicas on the broker.
+        let reason = "your previous plan is still running: wait until it completes, or stop it";
+        return Err(HttpError::new(409, reason));
+    }
     let options = execution_options(body, drained)?;
 
     if let Some(broker) = drained {
@@ -424,50 +430,56 @@ fn execution_options(body: &Value, drained: Option<i32>) -> Result<ExecutionOpti
     Ok(options)
 }
 
-/// Executes a plan in a background task, with the user's permissions. Fails if the user's previous plan is running.
+/// Executes a plan in a background task, with the user's permissions, after the user's running plan if there is one.
 fn start_execution(
     ctx: Arc<UserContext>,
     cluster: &ClusterLoad,
     plan: Vec<PlannedReassignment>,
     options: ExecutionOptions,
 ) -> Result<(), HttpError> {
-    if ctx.has_running_plan() {
-        return Err(HttpError::new(
-            409,
-            "your previous plan is still running: wait until it completes, or stop it",
-        ));
+    let schedule = Schedule::new(cluster, plan.clone());
+
+    let mut latest = ctx.plan_execution.lock();
+    if let Some(running) = latest.as_mut().filter(|execution| execution.is_running()) {
+        if let Some(PlannedReassignment { current, .. }) = running.first_repeated(&plan) {
+            let reason = format!(
+                "{}-{} is part of your running plan: wait until it completes, or stop it",
+                current.topic, current.partition
+            );
+            return Err(HttpError::new(409, reason));
+        }
+        running.enqueue(plan, schedule, options);
+        return Ok(());
     }
 
-    let schedule = Schedule::new(cluster, plan.clone());
     let stop = Arc::new(Notify::new());
-    let execution = PlanExecution::new(plan, Arc::clone(&stop));
-    *ctx.plan_execution.lock() = Some(execution);
+    latest
+        .insert(PlanExecution::new(Arc::clone(&stop)))
+        .enqueue(plan, schedule, options);
+    drop(latest);
 
-    tokio::task::spawn_local(async move { run_plan(&ctx, schedule, &options, &stop).await });
+    tokio::task::spawn_local(async move { run_plan(&ctx, &stop).await });
     Ok(())
 }
 
-/// Executes a plan until it ends or `stop` is notified, and records its progress and outcome for the user.
-async fn run_plan(
-    ctx: &UserContext,
-    schedule: Schedule,
-    options: &ExecutionOptions,
-    stop: &Notify,
-) {
-    let mut state_after_error = ExecutionState::Failed;
-    let stopped = async {
-        stop.notified().await;
-        state_after_error = ExecutionState::Stopped;
-    };
-    let report = |status: &str| set_state(ctx, ExecutionState::Running, status);
+/// Executes the user's plan until it ends or `stop` is notified, and records its progress and outcome.
+async fn run_plan(ctx: &UserContext, stop: &Notify) {
+    let next_part = || ctx.plan_execution.lock().as_mut()?.next_part();
 
-    let result =
-        admin_tools::plan::execute_plan(&ctx.admin, schedule, options, stopped, &report).await;
-    match result {
-        Ok(()) => set_state(ctx, ExecutionState::Completed, ""),
-        Err(error) => {
+    while let Some((schedule, options)) = next_part() {
+        let mut state_after_error = ExecutionState::Failed;
+        let stopped = async {
+            stop.notified().await;
+            state_after_error = ExecutionState::Stopped;
+        };
+        let report = |status: &str| set_state(ctx, ExecutionState::Running, status);
+
+        let result =
+            admin_tools::plan::execute_plan(&ctx.admin, schedule, &options, stopped, &report).await;
+        if let Err(error) = result {
             tracing::warn!(%error, "a reassignment plan ended early");
             set_state(ctx, state_after_error, &error.to_string());
+            return;
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The data about topics and groups that is cached for each user. The modules that list them load it.
 
+use admin_tools::lag::{Lag, LagReport};
 use client::ListedGroup;
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
@@ -47,17 +47,17 @@ pub(crate) struct GroupSnapshot {
 #[derive(Serialize)]
 pub(crate) struct TopicConsumer {
     pub(crate) id: String,
-    pub(crate) records: Option<i64>,
-    pub(crate) is_upper_bound: bool,
+    #[serde(flatten)]
+    pub(crate) lag: Lag,
 }
 
 pub(crate) struct GroupRow {
     pub(crate) group: ListedGroup,
     pub(crate) lowercase_id: String,
-    pub(crate) lag: Value,
+    pub(crate) lag: Option<LagReport>,
     /// The number of members, loaded when first needed. `None` if the group could not be described.
     pub(crate) members: OnceLock<Option<usize>>,
 }
 
 /// Lag summaries by group ID.
-pub(crate) type LagsByGroup = BTreeMap<String, Value>;
+pub(crate) type LagsByGroup = BTreeMap<String, Option<LagReport>>;

@@ -2,18 +2,18 @@
 
 use crate::caller::Caller;
 use crate::configs::ConfigView;
-use crate::json_fields::{array_items, as_i32, optional_flag};
+use crate::json_fields::{as_i32, optional_flag};
 use crate::query::JsonBody;
 use crate::response::{
     HandlerResult, HttpError, JsonInteger, Section, ok_empty_response, ok_json_response,
 };
 use crate::timestamps::{EARLIEST_LOCAL_TIMESTAMP, LATEST_TIERED_TIMESTAMP};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag};
+use admin_tools::lag::TopicLag;
 use admin_tools::remote_segments;
 use axum::extract::Path;
 use client::{ConfigResource, Error, ErrorCode, Isolation, PartitionMetadata, TopicMetadata};
 use serde::Serialize;
-use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use types::CollectMap;
 
@@ -54,7 +54,7 @@ struct ConsumerView<'a> {
     #[serde(rename = "type")]
     group_type: &'a str,
     state: &'a str,
-    lag: &'a Value,
+    lag: &'a TopicLag,
 }
 
 #[derive(Serialize)]
@@ -196,7 +196,7 @@ pub(crate) async fn get_consumers(
         let Some(summary) = summary else {
             continue;
         };
-        if let Some(lag) = array_items(&summary["topics"]).find(|lag| lag["topic"] == name) {
+        if let Some(lag) = summary.topics.iter().find(|lag| lag.topic == name) {
             groups.push(ConsumerView {
                 id: &group.id,
                 group_type: &group.group_type,

@@ -199,6 +199,36 @@ async function manualMoves() {
   for (const broker of [from, to]) thalweg(`config set --broker ${broker} --unset leader.replication.throttled.rate --unset follower.replication.throttled.rate`);
 }
 
+/** Tests that a stopped plan keeps the preferred leader, and that deleted topics do not fail a plan with a queue. */
+async function interruptedPlans() {
+  thalweg("topic create logs spare --partitions 1 --replication-factor 2 -c segment.bytes=1048576");
+  produce("logs", 1000, () => ({ value: "x".repeat(10_000) }));
+  const replicas = (topic) => describe(topic).partitions[0].replicas;
+  const execution = async () => (await api(`${base}/api/cluster/moves`)).execution;
+  const awaitEnd = () => until("the plan has ended", async () => (await execution()).state !== "running");
+  const moveOffLeader = async (topic) => {
+    const [leader, follower] = replicas(topic);
+    const other = [1, 2, 3].find((id) => id !== leader && id !== follower);
+    const body = { moves: [{ topic, partition: 0, to: [follower, other] }], throttle: 10_000 };
+    const response = await api(`${base}/api/cluster/moves`, { method: "POST", body });
+    ensure(response.moved === 1, `the move of ${topic} is rejected: ${response.error}`);
+    await until("logs is being moved", () => replicas("logs").length === 3);
+  };
+
+  const before = replicas("logs").join();
+  await moveOffLeader("logs");
+  await api(`${base}/api/cluster/execution`, { method: "DELETE", body: {} });
+  await awaitEnd();
+  await until("the replicas have their previous order", () => replicas("logs").join() === before);
+
+  await moveOffLeader("logs");
+  await moveOffLeader("spare");
+  thalweg("topic delete spare logs --yes");
+  await awaitEnd();
+  const { state, status, progress } = await execution();
+  ensure(state === "completed" && progress.done === 2, `the plan is ${state} with ${progress.done} done: ${status}`);
+}
+
 async function plans() {
   const onBroker3 = () => describe("clicks").partitions.filter(({ replicas }) => replicas.includes(3)).length;
   const execute = async (name) => {
@@ -221,6 +251,13 @@ async function plans() {
   await page.goto(`${base}/cluster`);
   await execute("Balance");
   await until("broker 3 has replicas again", () => onBroker3() > 0);
+
+  await page.route("**/api/cluster/plan", (route) => route.fulfill({ json: { moves: [], brokers: [] } }), { times: 1 });
+  await open("Balance");
+  await click("Review");
+  await inDialog("No reassignments are needed.");
+  ensure(!(await page.locator("dialog [data-key=submit]").count()), "an empty plan can be executed");
+  await confirm("Cancel");
 
   const [leader, follower] = describe("clicks").partitions[0].replicas;
   thalweg(`cluster move clicks -p 0 --to ${follower},${leader} --execute`);
@@ -327,4 +364,6 @@ async function offlineBroker() {
   await check("a topic with an offline replica");
 }
 
-await run(createData, topicSettings, brokerConfigs, partitionsAndDeletion, manualMoves, plans, tieredStorage, readOnlyMode, permissions, offlineBroker);
+await run(
+  createData, topicSettings, brokerConfigs, partitionsAndDeletion, manualMoves, interruptedPlans, plans, tieredStorage,
+  readOnlyMode, permissions, offlineBroker);

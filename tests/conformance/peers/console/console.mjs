@@ -1,9 +1,9 @@
 // Browser test of the web console:
 //   node console.mjs URL READ_ONLY_URL SECURED_URL THREE_NODE_URL ISSUER_URL
 //
-// tests/conformance/src/scenarios/console.rs reads this script's output. After `sees three nodes` it kills one of three
-// nodes, which the page must report. After `sees one node` it kills a cluster's only node, and the page must report
-// stale data.
+// tests/conformance/src/scenarios/console.rs reads this script's output. After `sees three nodes` and `sees two nodes`
+// it kills one of three nodes, which the page must report. After `sees one node` it kills a cluster's only node, and
+// the page must report stale data.
 
 import { DEADLINE, allowFailedRequests, check, context, ensure, page, run, waitForText } from "./browser.mjs";
 import { RECORD_PARTS } from "./records.mjs";
@@ -156,6 +156,14 @@ async function nodeFailure() {
   console.log("sees three nodes");
   await page.getByText(/broker 3 is offline/).first().waitFor({ timeout: 2 * DEADLINE });
   await check("cluster with an offline node");
+  await page.locator(".problems code", { hasText: "thalweg cluster drain 3" }).waitFor();
+  await page.goto(`${threeNodes}/cluster/configs?broker=3`);
+  await waitForText("Broker 3 is offline.");
+
+  // Without a majority of the controllers, the second dead broker is never fenced.
+  console.log("sees two nodes");
+  await page.goto(`${threeNodes}/cluster`);
+  await waitForText("1 of 3");
 }
 
 async function staleData() {

@@ -88,6 +88,59 @@ async function readOnlyMode() {
   ensure(response.status() === 403, `a read-only console responded to a deletion with ${response.status()}`);
 }
 
+/** Opens the reset dialog, and submits it for review with the Enter key. */
+async function reviewReset(mode, value, topics = "") {
+  await click("Reset offsets");
+  await page.getByRole("combobox", { name: "Reset to" }).selectOption(mode);
+  if (value) await page.locator(`input[data-key=${mode}]`).fill(value);
+  await page.locator("input[name=topics]").fill(topics);
+  await page.keyboard.press("Enter");
+}
+
+/** Tests previews for a group whose name browsers would take for a parent directory. */
+async function resetPreviews() {
+  allowFailedRequests();
+  setOffset("..", "payments", 4);
+  await page.goto(`${base}/groups`);
+  await page.getByRole("link", { name: "..", exact: true }).click();
+  await waitForText(/Most lag: partition payments-0/);
+
+  for (const [mode, value, topics, expected] of [
+    ["group", "misspelled", "", /group misspelled does not exist/],
+    ["ago", "99999999", "", /up to 4 records will be consumed again/],
+    ["latest", null, "clicks", /and 5,000 skipped/],
+  ]) {
+    await reviewReset(mode, value, topics);
+    await waitForText(expected, "dialog");
+    await page.locator("dialog :focus").filter({ visible: true }).waitFor();
+    await click("Cancel");
+    await page.locator("dialog").waitFor({ state: "detached" });
+  }
+  thalweg("group delete ..");
+}
+
+/** Replaces the API's response, because a single node has no offline partition, and a block takes minutes. */
+async function lagThatIsNotZero() {
+  const real = await api(`${base}/api/groups/ledger`);
+  const open = async (lag) => {
+    const json = { ...real, lag: { ...real.lag, ...lag } };
+    await page.route("**/api/groups/ledger?*", (route) => route.fulfill({ json }));
+    await page.goto(`${base}/groups/ledger`);
+  };
+  await open({ status: "incomplete", unreachable: 1 });
+  await waitForFigure("Lag", "≥ 0");
+  await waitForFigure("Time lag", "–");
+  await waitForText("Lag unknown");
+
+  await open({ status: "blocked", in_transactions: 5005, trend: { state: "blocked", text: "has been blocked" } });
+  await waitForText("The group has been blocked.");
+  await page.getByRole("link", { name: "See the open transactions" }).waitFor();
+  await page.unroute("**/api/groups/ledger?*");
+
+  await page.goto(`${base}/groups`);
+  await waitForText(/^Samples as of /);
+}
+
 async function resetAndDelete() {
   allowFailedRequests();
   await page.goto(`${base}/groups/billing`);
@@ -110,9 +163,31 @@ async function resetAndDelete() {
   await click("Reset offsets");
   await waitForText("Offsets were reset for 1 partition.");
   ensure((await committed("billing")) === 1, "the offset was not reset");
+
+  // A commit during the preview must not be overwritten, because Undo would not restore it.
+  await reviewReset("latest");
+  await waitForText(/will be reset/, "dialog");
+  setOffset("billing", "payments", 2);
+  await click("Reset offsets");
+  await waitForText(/has changed since the preview/, "dialog");
+  await click("Back");
+  await click("Review");
+  await waitForText(/will be reset/, "dialog");
+  await click("Reset offsets");
+  await page.locator("dialog").waitFor({ state: "detached" });
+
+  // Both resets can be undone after a reload.
+  await page.reload();
   await click("Undo");
-  await waitForText(/will be restored/, "dialog");
+  await waitForText(/up to 9 records will be consumed again/, "dialog");
   await click("Restore offsets");
+  await page.locator("dialog").waitFor({ state: "detached" });
+  ensure((await committed("billing")) === 2, "the offset from before the second reset was not restored");
+  await click("Undo");
+  await waitForText("The group has committed other offsets since the reset.", "dialog");
+  await waitForText(/and 2 skipped/, "dialog");
+  await click("Restore offsets");
+  await page.locator("dialog").waitFor({ state: "detached" });
   await waitForText("The previous offsets were restored.", ".toasts");
   ensure((await committed("billing")) === 4, "the offset was not restored");
 
@@ -184,4 +259,6 @@ async function permissions() {
   ensure(deletion.ok(), "the administrator cannot delete the group");
 }
 
-await run(createGroups, traffic, overview, readOnlyMode, resetAndDelete, shareGroupOffsets, permissions);
+await run(
+  createGroups, traffic, overview, readOnlyMode, lagThatIsNotZero, resetPreviews, resetAndDelete, shareGroupOffsets,
+  permissions);

@@ -197,6 +197,9 @@ fn check_cli_against(context: &ScenarioContext<'_>, kind: BrokerKind) -> Result<
     record_commands::check_record_commands(context, &cli)?;
     group_commands::check_group_commands(context, &cli, kind)?;
     transaction_commands::check_transaction_commands(context, &cli)?;
+    if kind == BrokerKind::Kafka {
+        super::console::kafka_lag::check_lag(context, &cli)?;
+    }
     super::cli_usability::check_with_any_broker(context, &cli, kind)?;
     node.stop()
 }

@@ -5,6 +5,7 @@ pub(super) mod administration;
 mod browser;
 pub(super) mod clusters;
 pub(super) mod connect;
+pub(super) mod kafka_lag;
 pub(super) mod lists;
 pub(super) mod mirrors;
 pub(super) mod overview;
@@ -71,6 +72,8 @@ pub(super) fn pages_work_in_browser(context: &ScenarioContext<'_>) -> Result<(),
         &[&base, &read_only, &secured, &several, &issuer],
     )?;
     browser.await_line("sees three nodes")?;
+    nodes.pop().map_or(Ok(()), ChildProcess::kill)?;
+    browser.await_line("sees two nodes")?;
     nodes.pop().map_or(Ok(()), ChildProcess::kill)?;
     browser.await_line("sees one node")?;
     node.kill()?;

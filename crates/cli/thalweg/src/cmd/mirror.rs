@@ -597,7 +597,7 @@ fn print_created(
     if let Some(summary) = failback_summary {
         sentence += &format!("; the failback removes {summary}");
     }
-    output::print_result(format, admin_tools::mirror_to_json(mirror), sentence)?;
+    output::print_result(format, report::mirror_to_json(mirror), sentence)?;
 
     if failback_summary.is_some() && format == OutputFormat::Text {
         report::print_partition_messages(&progress)?;

@@ -14,7 +14,7 @@ const MAX_LISTED_PARTITIONS_PER_TOPIC: usize = 3;
 const MIN_REPORTED_IDLE_MS: i64 = 5_000;
 
 /// One problem of a node, or the problems of all partitions that have the same cause.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct HealthFinding {
     /// How serious the problems are.
     pub severity: HealthSeverity,

@@ -1,10 +1,13 @@
 //! The health problems of mirrors. Lag is not one of them, because the acceptable lag depends on a mirror's purpose.
 
 use super::problem::{HealthProblem, HealthSeverity};
-use protocol::messages::describe_mirrors_response::DescribedMirror;
+use protocol::messages::describe_mirrors_response::{DescribedMirror, MirroredPartition};
 use protocol::mirror::{MirrorPartitionState, MirrorState};
 
-/// Returns at most two problems: one for the mirror's own problems, and one for its failed partitions.
+/// A waiting partition is a problem if it is this far behind, in ms. A connection or a leader election takes less.
+const STUCK_AFTER_MS: i64 = 30_000;
+
+/// Returns at most one problem each for the mirror's own problems, its failed partitions and its stuck partitions.
 pub(super) fn diagnose(mirror: &DescribedMirror<'_>) -> Vec<HealthProblem> {
     // A finished mirror keeps its last problems only as a record of what may be missing.
     if MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_finished) {
@@ -34,7 +37,25 @@ pub(super) fn diagnose(mirror: &DescribedMirror<'_>) -> Vec<HealthProblem> {
         problems.push(summarize(mirror, failed.len(), "failed partition", detail));
     }
 
+    // A problem of the whole mirror, such as an unreachable source, makes every partition wait.
+    let is_fetching = MirrorState::from_name(&mirror.state).is_some_and(MirrorState::is_fetching);
+    if is_fetching && progress.problems.is_empty() {
+        let stuck: Vec<_> = progress
+            .partitions()
+            .filter(|(_, partition)| is_stuck(partition))
+            .collect();
+        if let Some((topic, first)) = stuck.first() {
+            let detail = format!("{topic}-{}: {}", first.partition_index, first.reason);
+            problems.push(summarize(mirror, stuck.len(), "waiting partition", detail));
+        }
+    }
+
     problems
+}
+
+fn is_stuck(partition: &MirroredPartition<'_>) -> bool {
+    partition.state == MirrorPartitionState::Waiting.name()
+        && partition.time_lag_ms >= STUCK_AFTER_MS
 }
 
 /// Returns a problem such as "has 2 failed partitions", with the first of them as its detail.

@@ -1,6 +1,7 @@
 //! The problems that a health check reports, and their severities.
 
 use protocol::replica_status::ReplicaProgress;
+use serde::{Serialize, Serializer};
 
 /// How serious a health problem is. The most serious sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,20 +37,28 @@ impl HealthSeverity {
     }
 }
 
+impl Serialize for HealthSeverity {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.label())
+    }
+}
+
 /// A problem with a broker, controller, partition or mirror, with its cause and a suggested fix.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct HealthProblem {
     /// How serious the problem is.
     pub severity: HealthSeverity,
     /// The affected entity, such as `broker 3`, `rides-0` or `mirror legacy`.
     pub subject: String,
     /// The topic, if the subject is a partition.
+    #[serde(skip)]
     pub topic: Option<String>,
     /// A description of the problem, such as "has no leader". Appending it to `subject` gives a complete sentence.
     pub reason: String,
     /// The error or setting behind the problem, if known.
     pub detail: Option<String>,
     /// The combined progress of the partition's out-of-sync replicas. Apache Kafka brokers do not report it.
+    #[serde(serialize_with = "serialize_progress")]
     pub progress: Option<ReplicaProgress>,
     /// The suggested fix.
     pub fix: String,
@@ -88,4 +97,25 @@ impl HealthProblem {
              majority is lost for good, see `thalweg storage recover-metadata --help`",
         )
     }
+}
+
+fn serialize_progress<S: Serializer>(
+    progress: &Option<ReplicaProgress>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Progress {
+        lag_records: i64,
+        bytes_per_second: i64,
+        lag_decrease_per_minute: i64,
+        idle_ms: i64,
+    }
+
+    let progress = progress.map(|progress| Progress {
+        lag_records: progress.lag_records,
+        bytes_per_second: progress.bytes_per_second,
+        lag_decrease_per_minute: progress.lag_decrease_per_minute,
+        idle_ms: progress.idle_ms,
+    });
+    progress.serialize(serializer)
 }

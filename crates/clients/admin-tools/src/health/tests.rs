@@ -241,6 +241,44 @@ fn mirror_is_reported_for_problems_and_failures_until_its_cutover() {
 }
 
 #[test]
+fn mirror_partition_that_keeps_waiting_is_reported_and_makes_the_lag_a_lower_bound() {
+    let report = |state: &'static str, time_lag_ms| {
+        let partition = MirroredPartition {
+            state: state.into(),
+            reason: "no leader".into(),
+            time_lag_ms,
+            ..Default::default()
+        };
+        let topic = MirroredTopic {
+            name: "t".into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let progress = MirrorProgress {
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let count = crate::MirrorTotals::of_mirror(&progress).count();
+
+        let mirror = DescribedMirror {
+            state: "mirroring".into(),
+            progress: Some(progress),
+            ..Default::default()
+        };
+        let findings = HealthFinding::group(&super::mirrors::diagnose(&mirror));
+        (count, findings.first().map(HealthFinding::text))
+    };
+
+    let stuck = "has 1 waiting partition (cause: t-0: no leader)".to_owned();
+    assert_eq!(
+        report("waiting", 80_000),
+        (crate::Count::AtLeast(0), Some(stuck))
+    );
+    assert_eq!(report("waiting", 500), (crate::Count::AtLeast(0), None));
+    assert_eq!(report("mirroring", 80_000), (crate::Count::Exact(0), None));
+}
+
+#[test]
 fn replicas_being_added_do_not_put_a_partition_below_its_minimum_isr() {
     let mut facts = facts_with(None);
     facts.min_isr.insert("t".to_owned(), 3);

@@ -6,6 +6,8 @@
 //! 2. Throttle the replicas of the next batch, and start their reassignments.
 //! 3. Wait until they complete, elect the new preferred leaders, and remove the topics' throttles.
 //!
+//! A partition whose topic is deleted needs no reassignment any more, and counts as done.
+//!
 //! After an error or a request to stop, it cancels the current batch and removes its throttles. A request to stop is
 //! handled only between requests to the cluster, so that none of them can take effect after this cleanup.
 
@@ -122,8 +124,16 @@ struct Execution<'a> {
     stop: Pin<&'a mut dyn Future<Output = ()>>,
     report: &'a dyn Fn(&str),
     throttle: Throttle<'a>,
-    /// The partitions of the batch in progress.
-    started: Vec<(String, i32)>,
+    /// The partitions of the batch in progress, with the replicas that they had before it.
+    started: Vec<ReplicaAssignment>,
+}
+
+#[derive(Default)]
+struct CheckedBatch {
+    /// The partitions that have a leader. The reassignment of any other would never complete.
+    movable: Vec<PlannedReassignment>,
+    /// The number of partitions whose topic has been deleted.
+    deleted: usize,
 }
 
 impl Execution<'_> {
@@ -139,18 +149,19 @@ impl Execution<'_> {
             }
 
             self.wait_for_stable_cluster().await?;
-            let batch = self.movable_partitions(batch).await?;
-            if batch.is_empty() {
+            let CheckedBatch { movable, deleted } = self.check_batch(batch).await?;
+            completed += deleted;
+            if movable.is_empty() {
                 continue;
             }
 
-            self.throttle.apply(&batch).await?;
-            self.run_batch(&batch).await?;
-            for planned in &batch {
+            self.throttle.apply(&movable).await?;
+            self.run_batch(&movable).await?;
+            for planned in &movable {
                 schedule.complete(planned);
             }
 
-            completed += batch.len();
+            completed += movable.len();
             (self.report)(&format!(
                 "reassigned {completed} of {}",
                 format_partitions(total)
@@ -195,23 +206,25 @@ impl Execution<'_> {
         }
     }
 
-    /// Returns the partitions of `batch` that have a leader. The reassignment of any other would never complete.
-    async fn movable_partitions(
-        &self,
-        batch: Vec<PlannedReassignment>,
-    ) -> Result<Vec<PlannedReassignment>, Error> {
+    /// Compares `batch` with the cluster's current partitions.
+    async fn check_batch(&self, batch: Vec<PlannedReassignment>) -> Result<CheckedBatch, Error> {
         let described = describe_partitions(self.admin, &batch).await?;
 
-        let mut movable = Vec::new();
+        let mut checked = CheckedBatch::default();
         for (planned, metadata) in batch.into_iter().zip(described) {
+            let Some(metadata) = metadata else {
+                checked.deleted += 1;
+                continue;
+            };
+
             if metadata.replicas != planned.current.replicas {
                 return Err(changed_elsewhere(&planned.current));
             }
             if metadata.leader >= 0 {
-                movable.push(planned);
+                checked.movable.push(planned);
             }
         }
-        Ok(movable)
+        Ok(checked)
     }
 
     /// Reassigns a batch and waits for it. Then elects its new preferred leaders and removes the topics' throttles.
@@ -222,7 +235,7 @@ impl Execution<'_> {
             let partition = planned.current.partition;
 
             // A request that fails may still take effect, so record the partition for the cleanup first.
-            self.started.push((topic.clone(), partition));
+            self.started.push(planned.current.clone());
             targets.push((
                 topic.clone(),
                 partition,
@@ -230,7 +243,7 @@ impl Execution<'_> {
             ));
         }
 
-        PartitionFailure::check(self.admin.reassign(&targets).await?)?;
+        check_unless_deleted(self.admin.reassign(&targets).await?)?;
         self.wait_for_copies(batch).await?;
         self.started.clear();
 
@@ -276,8 +289,10 @@ impl Execution<'_> {
 
             let mut in_progress = self.admin.reassignments().await?;
             in_progress.retain(|reassignment| {
-                let partition = (reassignment.topic.clone(), reassignment.partition);
-                self.started.contains(&partition)
+                self.started.iter().any(|started| {
+                    started.topic == reassignment.topic
+                        && started.partition == reassignment.partition
+                })
             });
             if in_progress.is_empty() {
                 return Ok(());
@@ -312,9 +327,11 @@ impl Execution<'_> {
         loop {
             let described = describe_partitions(self.admin, batch).await?;
             let mut pairs = batch.iter().zip(described);
-            let Some((pending, _)) =
-                pairs.find(|(planned, metadata)| metadata.replicas != planned.target_replicas)
-            else {
+            let Some((pending, _)) = pairs.find(|(planned, metadata)| {
+                metadata
+                    .as_ref()
+                    .is_some_and(|metadata| metadata.replicas != planned.target_replicas)
+            }) else {
                 return Ok(());
             };
 
@@ -335,6 +352,7 @@ impl Execution<'_> {
         }
     }
 
+    /// Cancels the reassignments of the batch in progress, and gives their replicas their previous order.
     async fn cancel_batch(&self) -> Result<(), Error> {
         if self.started.is_empty() {
             return Ok(());
@@ -343,14 +361,38 @@ impl Execution<'_> {
         let cancellations: Vec<_> = self
             .started
             .iter()
-            .map(|(topic, partition)| (topic.clone(), *partition, None))
+            .map(|started| (started.topic.clone(), started.partition, None))
             .collect();
         let mut failures = self.admin.reassign(&cancellations).await?;
 
+        // KIP-455: a cancellation keeps the order of the target replicas, which can change the preferred leader.
+        let mut restorations = Vec::new();
+        for started in &self.started {
+            let is_canceled = !failures.iter().any(|failure| {
+                failure.topic == started.topic && failure.partition == started.partition
+            });
+            if is_canceled && started.replicas.len() > 1 {
+                restorations.push((
+                    started.topic.clone(),
+                    started.partition,
+                    Some(started.replicas.clone()),
+                ));
+            }
+        }
+        if !restorations.is_empty() {
+            failures.extend(self.admin.reassign(&restorations).await?);
+        }
+
         failures
             .retain(|failure| failure.error.code() != Some(ErrorCode::NoReassignmentInProgress));
-        PartitionFailure::check(failures)
+        check_unless_deleted(failures)
     }
+}
+
+/// Fails if any of `failures` concerns a partition that still exists.
+fn check_unless_deleted(mut failures: Vec<PartitionFailure>) -> Result<(), Error> {
+    failures.retain(|failure| failure.error.code() != Some(ErrorCode::UnknownTopicOrPartition));
+    PartitionFailure::check(failures)
 }
 
 /// Returns a fenced broker other than the one that is being drained.
@@ -383,11 +425,12 @@ async fn first_offline_target(
     Ok(offline_brokers(admin).await?.into_iter().find(is_target))
 }
 
-/// Returns the current metadata of each partition of `batch`, in the same order.
+/// Returns the current metadata of each partition of `batch`, in the same order. It is `None` if the partition has
+/// been deleted.
 async fn describe_partitions(
     admin: &Admin,
     batch: &[PlannedReassignment],
-) -> Result<Vec<PartitionMetadata>, Error> {
+) -> Result<Vec<Option<PartitionMetadata>>, Error> {
     let names: BTreeSet<String> = batch
         .iter()
         .map(|planned| planned.current.topic.clone())
@@ -395,18 +438,18 @@ async fn describe_partitions(
 
     let mut topics = BTreeMap::new();
     for name in names {
-        let topic = admin.describe_topic(&name).await?;
-        topics.insert(name, topic.partitions);
+        let partitions = match admin.describe_topic(&name).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Vec::new(),
+            topic => topic?.partitions,
+        };
+        topics.insert(name, partitions);
     }
 
     let mut described = Vec::new();
     for PlannedReassignment { current, .. } in batch {
         let mut partitions = topics[&current.topic].iter();
-        let Some(metadata) = partitions.find(|metadata| metadata.partition == current.partition)
-        else {
-            return Err(changed_elsewhere(current));
-        };
-        described.push(metadata.clone());
+        let metadata = partitions.find(|metadata| metadata.partition == current.partition);
+        described.push(metadata.cloned());
     }
     Ok(described)
 }

@@ -61,7 +61,11 @@ impl<'a> Throttle<'a> {
         }
 
         for (key, entries) in throttled_replicas(batch) {
-            self.add_missing_entries(&key, &entries).await?;
+            match self.add_missing_entries(&key, &entries).await {
+                // The topic was deleted after the batch was chosen.
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                result => result?,
+            }
         }
         Ok(())
     }

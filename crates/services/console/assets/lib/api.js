@@ -18,8 +18,14 @@ export function buildUrl(path, parameters = {}) {
   return query.size ? `${path}?${query}` : path;
 }
 
+/** Encodes a path segment. A browser would resolve `.` and `..`, so they get a `$`, which is otherwise encoded. */
+const encodeSegment = (name) => (name === "." || name === ".." ? `$${name}` : encodeURIComponent(name));
+
+/** Decodes a segment that `path` has encoded. */
+export const decodeSegment = (segment) => decodeURIComponent(segment.replace(/^\$(?=\.\.?$)/, ""));
+
 /** Builds a path from URL-encoded segments. */
-export const path = (...parts) => "/" + parts.map(encodeURIComponent).join("/");
+export const path = (...parts) => "/" + parts.map(encodeSegment).join("/");
 
 async function request(method, url, { body, signal } = {}) {
   const headers = method === "GET" ? {} : { "X-Thalweg-Console": "1", "Content-Type": "application/json" };

@@ -8,6 +8,7 @@ import { button, callout, field, icon } from "./ui.js";
  * Opens a form in a dialog. `values` below is an object with the form's named fields.
  *
  * - `title`, and `action`, the label of the button that makes the change. `danger` and `wide` change the look.
+ *   `action` may be a function, which returns null if the review has found nothing to change.
  * - `fields(values)` renders the form, and runs again after every input.
  * - `review(values)`, if given, adds a step: it resolves to elements that show the effect of the change.
  * - `confirmName`, if given, is a name that the user must type.
@@ -36,7 +37,20 @@ export function openDialog(page, { title, action, danger, wide, fields, review, 
     const reviewed = JSON.stringify(state.values);
     const effect = [await review(state.values)].flat(Infinity).filter(Boolean);
     // If the user has edited the form in the meantime, the effect is not that of the values that would be submitted.
-    if (JSON.stringify(state.values) === reviewed) set({ effect });
+    if (JSON.stringify(state.values) === reviewed) showStep({ effect });
+  };
+  const showStep = (changes) => {
+    set(changes);
+    // The focused control may be hidden or gone after the next frame. A held Enter key must not make the change.
+    requestAnimationFrame(() => {
+      const dialog = document.querySelector("dialog[open]");
+      const hasFocus = dialog?.contains(document.activeElement) && document.activeElement.checkVisibility();
+      if (!hasFocus) dialog?.querySelector("[data-key=confirmation], [data-key=cancel]")?.focus();
+    });
+  };
+  const submitLabel = () => {
+    if (needsReview() && fields) return "Review";
+    return typeof action === "function" ? action() : action;
   };
   const apply = async () => {
     if (confirmName !== undefined && state.values.confirmation !== confirmName) throw new Error(`The name does not match ${confirmName}.`);
@@ -63,9 +77,9 @@ export function openDialog(page, { title, action, danger, wide, fields, review, 
         confirmName !== undefined && !needsReview() && field(`Type ${confirmName} to confirm`, h("input", { name: "confirmation", autocomplete: "off", autofocus: true, "data-key": "confirmation" })),
         state.errorMessage && callout("bad", state.errorMessage)),
       h("div.buttons", null,
-        state.effect && fields && button("Back", { "data-key": "back", onclick: () => set({ effect: null, errorMessage: null }) }),
+        state.effect && fields && button("Back", { "data-key": "back", onclick: () => showStep({ effect: null, errorMessage: null }) }),
         button("Cancel", { "data-key": "cancel", onclick: close }),
-        button(needsReview() && fields ? "Review" : action, {
+        submitLabel() && button(submitLabel(), {
           kind: danger && !(needsReview() && fields) ? "danger" : "primary",
           type: "submit",
           "data-key": "submit",

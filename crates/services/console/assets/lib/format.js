@@ -56,8 +56,17 @@ export function iso(millis) {
   return Number.isNaN(date.getTime()) ? `${millis} (invalid timestamp)` : date.toISOString();
 }
 
-/** Formats a group's lag in records. An upper bound is prefixed with "≤". */
+/** Formats a lag in records. "≤" marks an upper bound, "≥" a sum that lacks partitions, and "≈" both. */
 export function formatLag(lag) {
   if (!lag || lag.records === null || lag.records === undefined) return UNKNOWN;
-  return `${lag.is_upper_bound && lag.records > 0 ? "≤ " : ""}${count(lag.records)}`;
+  const isUpperBound = lag.is_upper_bound && lag.records > 0;
+  if (lag.unreachable > 0) return `${isUpperBound ? "≈" : "≥"} ${count(lag.records)}`;
+  return `${isUpperBound ? "≤ " : ""}${count(lag.records)}`;
+}
+
+/** Formats a time lag. "≥" marks a maximum that lacks partitions. */
+export function formatTimeLag(lag) {
+  if (!lag || lag.seconds === null || lag.seconds === undefined) return UNKNOWN;
+  if (lag.unreachable > 0) return lag.seconds >= 1 ? `≥ ${duration(lag.seconds)}` : UNKNOWN;
+  return duration(lag.seconds);
 }

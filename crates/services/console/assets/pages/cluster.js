@@ -94,7 +94,8 @@ function keyFigures({ brokers, partitions, quorum, electable }) {
     { label: "Active controller", value: controller, hint: quorum.voters && plural(quorum.voters.length, "voter") },
     { label: "Partitions", value: count(partitions), hint: electable ? `${count(electable)} not on the preferred leader` : null },
     { label: "Replicas", value: count(brokers.reduce((sum, broker) => sum + broker.replicas, 0)) },
-    { label: "Log size", value: size(dirs.length ? dirs.reduce((sum, dir) => sum + dir.bytes, 0) : null), hint: "All replicas" },
+    { label: "Log size", value: size(dirs.length ? dirs.reduce((sum, dir) => sum + dir.bytes, 0) : null),
+      hint: online.length < brokers.length ? "Online brokers only" : "All replicas" },
   ]);
 }
 
@@ -165,9 +166,15 @@ function quorumTable({ leader, voters, observers }) {
 function configsTab(page, state) {
   const broker = page.query.get("broker") ?? "default";
   const url = path("api", "cluster", "configs", broker);
+  const isOffline = () => state.cluster?.brokers.some((item) => String(item.id) === broker && !item.is_online);
   let configs = null;
   page.every(15000, async () => {
-    configs = (await get(url, {}, page.signal)).configs;
+    try {
+      configs = (await get(url, {}, page.signal)).configs;
+    } catch (error) {
+      // The view explains an offline broker.
+      if (!isOffline()) throw error;
+    }
   });
   const table = configTable(page, {
     scope: broker === "default" ? "every broker that does not override it" : `broker ${broker}`,
@@ -177,9 +184,14 @@ function configsTab(page, state) {
     save: (changes) => post(url, changes),
   });
   return () => {
-    const options = [["default", "Cluster-wide"], ...state.cluster.brokers.map(({ id }) => [id, `Broker ${id}`])];
+    const option = ({ id, is_online: isOnline }) => [id, `Broker ${id}${isOnline ? "" : " (offline)"}`];
+    const options = [["default", "Cluster-wide"], ...state.cluster.brokers.map(option)];
     const scope = select(options,
       { "aria-label": "Scope", value: broker, onchange: (event) => page.go(`/cluster/configs?broker=${event.target.value}`) });
+    if (isOffline()) {
+      const note = callout("warn", `Broker ${broker} is offline. Only the broker itself reports its configs.`);
+      return [h("div.tools", null, scope), note];
+    }
     return configs ? table(configs, scope) : [h("div.tools", null, scope), loading(page)];
   };
 }

@@ -4,12 +4,12 @@ import { get, path } from "../lib/api.js";
 import { COUNT_STEPS, DURATION_STEPS, chart, hasData } from "../lib/chart.js";
 import { openDialog } from "../lib/dialog.js";
 import { h, table } from "../lib/dom.js";
-import { count, duration, formatLag, plural, time } from "../lib/format.js";
-import { FAR_BEHIND_SECONDS, lagBadge, stateBadge } from "../lib/lag.js";
+import { count, duration, formatLag, formatTimeLag, plural, time } from "../lib/format.js";
+import { FAR_BEHIND_SECONDS, lagBadge, lagTone, stateBadge } from "../lib/lag.js";
 import { clippedName, nameCell, wrappedName } from "../lib/names.js";
 import { mayChangeGroup } from "../lib/permissions.js";
 import { badge, button, callout, card, emptyState, grid, loading, pageHeader, segmented, simpleTable, stats } from "../lib/ui.js";
-import { commitOffsets, openDeleteDialog, openResetDialog } from "./group-actions.js";
+import { openDeleteDialog, openResetDialog, undoNote } from "./group-actions.js";
 
 const PERIODS = { "1h": 3_600_000, "6h": 21_600_000, "24h": 86_400_000, "7d": 604_800_000, "30d": 2_592_000_000 };
 const DEFAULT_PERIOD = "1h";
@@ -23,6 +23,8 @@ const STATE_LABELS = {
   negative_offset: "negative offset",
   past_end: "offset out of range",
   unreachable: "leader unavailable",
+  deleted: "deleted",
+  unauthorized: "no access",
 };
 
 const STATE_DESCRIPTIONS = {
@@ -31,11 +33,13 @@ const STATE_DESCRIPTIONS = {
   negative_offset: "The committed offset is negative. The consumer's auto.offset.reset determines where it starts.",
   past_end: "The committed offset is beyond the log end offset.",
   unreachable: "The partition leader is not responding.",
+  deleted: "The partition no longer exists.",
+  unauthorized: "You may not describe the topic.",
 };
 
 export function group(page) {
   const [, name] = page.parts;
-  const state = { group: null, lastReset: null };
+  const state = { group: null };
   const period = () => (Object.hasOwn(PERIODS, page.query.get("period")) ? page.query.get("period") : DEFAULT_PERIOD);
   const load = async () => {
     state.group = await get(path("api", "groups", name), { since: PERIODS[period()] }, page.signal);
@@ -46,17 +50,7 @@ export function group(page) {
     page.attempt(load);
   };
   const partitions = partitionTable(page, () => state.group);
-  const undoReset = () => openDialog(page, {
-    title: "Undo the offset reset",
-    action: "Restore offsets",
-    review: async () => `The previous offsets of ${plural(state.lastReset.length, "partition")} will be restored.`,
-    submit: async () => {
-      await commitOffsets(name, state.lastReset, "from");
-      state.lastReset = null;
-      return "The previous offsets were restored.";
-    },
-  });
-  const reset = () => openResetDialog(page, name, (moves) => (state.lastReset = moves));
+  const reset = () => openResetDialog(page, name);
   const actions = (data) => {
     const confirmDeletion = () => openDeleteDialog(page, data);
     const whenEmpty = data.members.length > 0 ? { disabled: true, title: "Stop the group's consumers first" } : {};
@@ -69,7 +63,7 @@ export function group(page) {
     ];
   };
   const view = () => {
-    const { group: data, lastReset } = state;
+    const { group: data } = state;
     const header = pageHeader({
       title: name,
       parent: { label: "Consumer groups", href: "/groups" },
@@ -79,8 +73,7 @@ export function group(page) {
     if (!data) return [header, loading(page)];
     return [
       header,
-      lastReset && callout("good", h("div.tools", null,
-        `Offsets were reset for ${plural(lastReset.length, "partition")}.`, button("Undo", { icon: "Undo2", small: true, onclick: undoReset }))),
+      undoNote(page, name),
       keyFigures(data),
       lagNotes(data),
       data.lag.trend && lagCharts(data.lag.history),
@@ -122,28 +115,37 @@ function keyFigures(data) {
   const topics = new Set(lag.partitions.map((partition) => partition.topic));
   return stats([
     { label: "Lag", value: formatLag(lag), hint: "Unread records" },
-    { label: "Time lag", value: duration(lag.seconds), hint: "Oldest unread record", tone: lag.seconds >= FAR_BEHIND_SECONDS ? "warn" : null },
+    { label: "Time lag", value: formatTimeLag(lag), hint: "Oldest unread record", tone: lag.seconds >= FAR_BEHIND_SECONDS ? "warn" : null },
     { label: "Members", value: count(data.members.length), hint: [`${data.type} group`, data.assignor && `${data.assignor} assignor`].filter(Boolean).join(", ") },
     { label: "Partitions", value: count(lag.partitions.length), hint: `In ${plural(topics.size, "topic")}` },
     { label: "Coordinator", value: `Broker ${data.coordinator}`, hint: "Manages this group", href: "/cluster" },
   ]);
 }
 
-const TREND_TONES = { stalled: "bad", falling_behind: "warn", abandoned: "warn" };
-
 /** Explains the group's lag, and what the figures leave out. */
 function lagNotes(data) {
-  const { trend, most_lagging: slowest, lost, in_transactions: inTransactions, hidden_topics: hiddenTopics } = data.lag;
+  const { trend, most_lagging: slowest, lost, unreachable, hidden_topics: hiddenTopics } = data.lag;
+  const tone = ["warn", "bad"].includes(lagTone(data.lag)) ? lagTone(data.lag) : "info";
   const consumer = slowest?.member ? `consumer ${clientOf(data, slowest.member)}` : "no consumer assigned";
   return [
-    slowest && callout(TREND_TONES[trend?.state] ?? "info",
-      trend && trend.state !== "unknown" && h("strong", null, `The group ${trend.text}. `),
+    unreachable > 0 && callout("warn", h("strong", null, `The lag in ${plural(unreachable, "partition")} is unknown. `),
+      "The totals leave that out. ", h("a", { href: "/cluster" }, "Check the cluster's health"), "."),
+    transactionNote(data.lag),
+    slowest && callout(tone,
+      trend && !["unknown", "blocked"].includes(trend.state) && h("strong", null, `The group ${trend.text}. `),
       `Most lag: partition ${slowest.topic}-${slowest.partition} (${consumer}).`),
     lost > 0 && callout("warn", `Records deleted before the group consumed them: ${count(lost)}.`),
-    inTransactions > 0 && callout("info", `Open transactions contain another ${plural(inTransactions, "record")}.`),
     hiddenTopics > 0 && callout("info", `This page leaves out ${plural(hiddenTopics, "topic")} that you may not describe.`),
     !trend && callout("info", "This broker keeps no lag history. Lag is calculated from offsets, so it can include transaction markers and compacted records."),
   ];
+}
+
+function transactionNote({ status, trend, in_transactions: offsets }) {
+  const isBlocked = status === "blocked";
+  return offsets > 0 && callout(isBlocked ? "bad" : "info",
+    isBlocked && h("strong", null, `The group ${trend.text}. `),
+    `An open transaction holds back another ${plural(offsets, "offset")} from read_committed consumers. `,
+    h("a", { href: "/transactions" }, "See the open transactions"), ".");
 }
 
 /** Renders the history of the topics that have had the most lag. */

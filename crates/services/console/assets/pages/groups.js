@@ -3,8 +3,8 @@
 import { path } from "../lib/api.js";
 import { spark } from "../lib/chart.js";
 import { h } from "../lib/dom.js";
-import { UNKNOWN, count, duration, formatLag } from "../lib/format.js";
-import { lagBadge, stateBadge } from "../lib/lag.js";
+import { UNKNOWN, count, formatLag, formatTimeLag } from "../lib/format.js";
+import { lagAge, lagBadge, lagCell, stateBadge } from "../lib/lag.js";
 import { wrappedName } from "../lib/names.js";
 import { badge, button, emptyState, pageHeader, stats } from "../lib/ui.js";
 import { pagedList } from "./paged-list.js";
@@ -14,8 +14,8 @@ const COLUMNS = [
   { name: "Type", sort: "type", kind: "wide", width: "6.5rem", render: (group) => group.type || UNKNOWN },
   { name: "State", sort: "state", kind: "wide", width: "9rem", render: (group) => (group.state ? stateBadge(group.state) : UNKNOWN) },
   { name: "Members", sort: "members", kind: "number wide", width: "6.75rem", render: (group) => count(group.members) },
-  { name: "Lag", sort: "lag", kind: "number", width: "8rem", render: (group) => formatLag(group.lag) },
-  { name: "Time lag", sort: "time_lag", kind: "number", width: "7.5rem", render: (group) => duration(group.lag?.records === 0 ? 0 : group.lag?.seconds) },
+  { name: "Lag", sort: "lag", kind: "number", width: "8rem", render: (group) => lagCell(group.lag) },
+  { name: "Time lag", sort: "time_lag", kind: "number", width: "7.5rem", render: (group) => formatTimeLag(group.lag) },
   { name: "Trend", sort: "trend", kind: "wide", width: "17rem", worstFirst: true, render: trend },
 ];
 
@@ -45,10 +45,11 @@ function summary(totals) {
     : { label, value: UNKNOWN, hint: "No lag history" });
   return stats([
     { label: "Groups", value: count(totals.groups), hint: `${count(totals.active)} with members` },
-    { label: "Total lag", value: formatLag(totals), hint: "Unread records" },
-    { label: "Highest time lag", value: duration(totals.seconds), hint: "Oldest unread record" },
+    { label: "Total lag", value: formatLag(totals),
+      hint: totals.at_ms ? `Samples ${lagAge(totals)} or later` : "Unread records" },
+    { label: "Highest time lag", value: formatTimeLag(totals), hint: "Oldest unread record" },
     trendStat("Slow or far behind", totals.behind, "warn"),
-    trendStat("Stalled", totals.stalled, "bad"),
+    trendStat("Stalled or blocked", totals.stalled, "bad"),
   ]);
 }
 

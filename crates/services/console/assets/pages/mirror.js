@@ -6,7 +6,9 @@ import { count, duration, plural, time } from "../lib/format.js";
 import { nameCell } from "../lib/names.js";
 import { badge, button, card, details, grid, icon, pageHeader, stats } from "../lib/ui.js";
 import { matchesFilter, urlSearchBox } from "./access-shared.js";
-import { command, coordinatorWarning, isFinished, mirrorBadges, poll, stateBadge, timeLag } from "./mirrors.js";
+import {
+  command, coordinatorWarning, isFinished, mirrorBadges, poll, recordLag, stateBadge, timeLag,
+} from "./mirrors.js";
 
 /** The number of messages that are shown before and after the user expands the list. */
 const COLLAPSED_MESSAGES = 4;
@@ -58,7 +60,7 @@ function keyFigures(data) {
     return { value: age(progress.recovery_point_time), hint: `${progress.has_exact_group_offsets ? "Exact" : "At-least-once"} group offsets` };
   };
   return stats([
-    { label: isFinished(data) ? "Records known to be missing" : "Lag", value: count(progress.lag), hint: "As of the last contact" },
+    { label: isFinished(data) ? "Records known to be missing" : "Lag", value: recordLag(progress), hint: "As of the last contact" },
     !isFinished(data) && { label: "Time lag", value: timeLag(progress), hint: "Slowest partition" },
     { label: "Last contact", value: contact === null ? "Never" : age(contact), hint: contact !== null && time(contact, false) },
     { label: "Recovery point", ...recoveryPoint() },
@@ -121,7 +123,10 @@ function topicStates({ partitions }) {
 }
 
 const numberColumn = (name, key, kind) => ({ name, kind, sortBy: (row) => row[key], render: (row) => count(row[key]) });
-const LAG_COLUMNS = [numberColumn("Lag", "lag", "number"), { name: "Time lag", kind: "number", sortBy: (row) => row.time_lag_ms, render: timeLag }];
+const LAG_COLUMNS = [
+  { ...numberColumn("Lag", "lag", "number"), render: recordLag },
+  { name: "Time lag", kind: "number", sortBy: (row) => row.time_lag_ms, render: timeLag },
+];
 
 const PARTITION_COLUMNS = [
   { name: "Partition", sortBy: (row) => row.partition, render: (row) => String(row.partition) },

@@ -35,6 +35,8 @@ const UNAVAILABLE = {
 };
 
 export const isFinished = ({ state }) => ["promoted", "failed-over"].includes(state);
+/** Formats the lag of a mirror, topic or partition. "≥" marks one with partitions that are out of contact. */
+export const recordLag = (item) => `${item.is_lower_bound ? "≥ " : ""}${count(item.lag)}`;
 export const timeLag = (item) => duration(item.time_lag_ms / 1000);
 
 /** Renders a shell command with a copy button. Lines break between words, and not at the dashes of an option. */
@@ -55,6 +57,7 @@ export function mirrorBadges(mirror) {
   if (!progress) return [stateBadge(state), badge("Progress unknown", "warn")];
   return [
     stateBadge(state),
+    progress.waiting_partitions > 0 && badge(plural(progress.waiting_partitions, "waiting partition"), "warn"),
     progress.problems.length > 0 && badge(plural(progress.problems.length, "problem"), "bad"),
     progress.failed_partitions > 0 && badge(plural(progress.failed_partitions, "failed partition"), "bad"),
   ];
@@ -87,7 +90,7 @@ const COLUMNS = [
   { name: "State", render: mirrorBadges },
   { name: "Source", kind: "wide config-text", render: (row) => row.source },
   { name: "Topics", kind: "number wide", render: (row) => count(row.progress?.topic_count) },
-  { name: "Lag", kind: "number", render: lagCell((progress) => count(progress.lag)) },
+  { name: "Lag", kind: "number", render: lagCell(recordLag) },
   { name: "Time lag", kind: "number", render: lagCell(timeLag) },
 ];
 

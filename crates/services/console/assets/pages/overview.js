@@ -2,10 +2,11 @@
 
 import { get, path } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { UNKNOWN, count, duration, formatLag, plural, size } from "../lib/format.js";
-import { lagBadge, stateBadge } from "../lib/lag.js";
+import { UNKNOWN, count, formatLag, formatTimeLag, plural, size } from "../lib/format.js";
+import { lagBadge, lagCell, stateBadge } from "../lib/lag.js";
 import { wrappedName } from "../lib/names.js";
 import { badge, bar, button, callout, card, emptyState, grid, icon, loading, pageHeader, searchBox, segmented, simpleTable, stats } from "../lib/ui.js";
+import { description as withCode } from "./configs.js";
 import { byteRate, charts, highestDiskUsage, onlineCount, pageSampler, percent, recordRate } from "./overview-charts.js";
 
 const PERIODS = { "15m": 900_000, "1h": 3_600_000, "6h": 21_600_000, "24h": 86_400_000 };
@@ -18,13 +19,13 @@ const COLLAPSED_PROBLEMS = 4;
 async function search(text, signal) {
   const parameters = { find: text, limit: 100, cached: true };
   const [topics, groups] = await Promise.all(["/api/topic-list", "/api/group-list"].map((url) => get(url, parameters, signal)));
-  const consumer = ({ id, records }) => `${id} (lag ${count(records)})`;
+  const consumer = (group) => `${group.id} (lag ${formatLag(group)})`;
   const topic = ({ name, consumers }) => ({
     name,
     href: path("topics", name),
     description: consumers?.length ? `topic, consumed by ${consumers.map(consumer).join(", ")}` : "topic",
   });
-  const group = ({ id, lag }) => ({ name: id, href: path("groups", id), description: lag?.records > 0 ? `group, lag ${formatLag(lag)}` : "group" });
+  const group = ({ id, lag }) => ({ name: id, href: path("groups", id), description: lag?.records > 0 || lag?.unreachable > 0 ? `group, lag ${formatLag(lag)}` : "group" });
   const rank = ({ name }) => (name.toLowerCase().startsWith(text.toLowerCase()) ? 0 : 1);
   const matches = [...topics.rows.map(topic), ...groups.rows.map(group)];
   return matches.sort((a, b) => rank(a) - rank(b) || a.name.length - b.name.length).slice(0, SEARCH_RESULTS_MAX);
@@ -111,7 +112,8 @@ function keyFigures({ brokers, sizes, groups }, history) {
     history.bytes_out && { label: "Consumed", value: byteRate(latest("bytes_out")), hint: `Records: about ${recordRate(latest("records_out"))}` },
     { label: "Total lag", value: formatLag(groups.lag), hint: groups.count >= 0 && plural(groups.count, "consumer group"), href: "/groups" },
     diskUsed !== null && { label: "Fullest disk", value: percent(diskUsed), tone: diskUsed > 0.9 ? "bad" : null,
-      hint: `${size(logBytes)} of logs in total`, href: "/cluster" },
+      hint: `${size(logBytes)} of logs ${online < brokers.length ? "on online brokers" : "in total"}`,
+      href: "/cluster" },
   ]);
 }
 
@@ -119,8 +121,8 @@ function problem({ severity, subject, text, next, page }) {
   const isError = severity === "error";
   return h("li", { "data-key": `${subject} ${text}` },
     h("span", { class: isError ? "bad" : "warn", role: "img", "aria-label": isError ? "Error" : "Warning" }, icon(isError ? "CircleAlert" : "TriangleAlert")),
-    h("p", null, h("a.row", { href: page.startsWith("/groups/") ? path("groups", subject) : page }, subject), ` ${text}. `,
-      h("span.muted", null, `${next[0].toUpperCase()}${next.slice(1)}.`)));
+    h("p", null, h("a.row", { href: page.startsWith("/groups/") ? path("groups", subject) : page }, subject), withCode(` ${text}. `),
+      h("span.muted", null, withCode(`${next[0].toUpperCase()}${next.slice(1)}.`))));
 }
 
 /** Explains what could not be checked. Returns an empty string if every check has run. */
@@ -190,8 +192,8 @@ function groupTable({ top = [] }) {
       columns: [
         { name: "Group", render: (group) => h("a.row", { href: path("groups", group.id) }, wrappedName(group.id)) },
         { name: "Status", kind: "wide", render: (group) => lagBadge(group.lag) ?? stateBadge(group.state) },
-        { name: "Lag", kind: "number", render: (group) => formatLag(group.lag) },
-        { name: "Time lag", kind: "number", render: (group) => duration(group.lag.seconds) },
+        { name: "Lag", kind: "number", render: (group) => lagCell(group.lag) },
+        { name: "Time lag", kind: "number", render: (group) => formatTimeLag(group.lag) },
       ],
     }));
 }

@@ -153,6 +153,14 @@ function balancerCard(page, balancer, brokers) {
     ]));
 }
 
+/** Returns whether a plan of the user is running. Fails if other reassignments are, which block a new plan. */
+async function hasRunningPlan() {
+  const { moves, execution } = await get("/api/cluster/moves");
+  if (execution?.state === "running") return true;
+  if (moves.length) throw new Error("Other reassignments are in progress. Wait for them, or cancel them.");
+  return false;
+}
+
 async function execute(page, moves, { throttle, drain }) {
   const targets = moves.map(({ topic, partition, to }) => ({ topic, partition, to }));
   await post("/api/cluster/moves", { moves: targets, drain, throttle: Math.round(Number(throttle) * 1e6) });
@@ -165,7 +173,10 @@ export function openPlanDialog(page, drain) {
   let plan = null;
   openDialog(page, {
     title: drain === undefined ? "Balance the cluster" : `Drain broker ${drain}`,
-    action: "Execute plan",
+    action: () => {
+      if (plan.moves.length) return "Execute plan";
+      return drain === undefined ? null : "Cordon broker";
+    },
     wide: true,
     fields: () => [
       h("p", null, drain === undefined ? "Spreads replicas and leaders evenly across brokers and racks."
@@ -174,6 +185,7 @@ export function openPlanDialog(page, drain) {
       throttleField(),
     ],
     review: async () => {
+      if (await hasRunningPlan()) throw new Error("Your previous plan is still running. Wait for it, or stop it.");
       plan = await get("/api/cluster/plan", { drain });
       return plan.moves.length ? planReview(plan) : callout("good", "No reassignments are needed.");
     },
@@ -237,10 +249,12 @@ export function openMoveDialog(page, topic, { partition, replicas, bytes }, brok
       const to = target(values);
       if (to[0] !== Number(values.leader)) throw new Error("The preferred leader must be one of the replicas.");
       if (to.join() === replicas.join()) throw new Error("You have not changed the replicas.");
+      const isQueued = await hasRunningPlan();
       const added = to.filter((id) => !replicas.includes(id)).length;
       const volume = bytes === null ? "" : ` (${size(bytes * added)})`;
       return [
         replicaChange(replicas, to),
+        isQueued && callout("info", "The move is added to your running plan, and starts after its other moves."),
         added ? `Copies ${plural(added, "replica")}${volume}. Old replicas are removed when the new ones are in sync.` : "No data is copied.",
         to.length < replicas.length && callout("warn", `The replication factor drops from ${replicas.length} to ${to.length}. `,
           "Below min.insync.replicas, producers with acks=all can fail."),

@@ -2,10 +2,11 @@
 
 use super::notice::{Notice, Severity, format_thousands};
 use crate::response::HttpError;
-use crate::{UserContext, consumer_lag};
+use crate::{UserContext, consumer_lag, timestamps};
+use admin_tools::Count;
+use admin_tools::lag::{self, Lag, LagReport, LagStatus, TrendState};
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
-use serde_json::Value;
 use std::cmp::Reverse;
 
 /// The maximum number of groups whose current lag is measured for one overview.
@@ -18,6 +19,8 @@ const MAX_TOP_GROUPS: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
     Stalled,
+    Blocked,
+    Incomplete,
     Slow,
     FarBehind,
     Abandoned,
@@ -26,14 +29,20 @@ enum Problem {
 impl Problem {
     fn severity(self) -> Severity {
         match self {
-            Problem::Stalled => Severity::Error,
-            Problem::Slow | Problem::FarBehind | Problem::Abandoned => Severity::Warning,
+            Problem::Stalled | Problem::Blocked => Severity::Error,
+            Problem::Incomplete | Problem::Slow | Problem::FarBehind | Problem::Abandoned => {
+                Severity::Warning
+            }
         }
     }
 
     fn suggested_action(self) -> &'static str {
         match self {
             Problem::Stalled => "check the logs of its consumers",
+            Problem::Blocked => {
+                "find the transaction on the Transactions page, and end or abort it"
+            }
+            Problem::Incomplete => "check the brokers that hold its partitions",
             Problem::Slow => "add consumers, or check the partition with the most lag",
             Problem::FarBehind => "check the partition and the member with the most lag",
             Problem::Abandoned => {
@@ -46,113 +55,102 @@ impl Problem {
 #[derive(Serialize)]
 pub(super) struct GroupsSummary {
     count: usize,
-    lag: TotalLag,
+    lag: Lag,
     /// The groups with the most lag.
     top: Vec<Group>,
     omitted_notices: usize,
     without_time_lag: usize,
 }
 
-#[derive(Serialize)]
-struct TotalLag {
-    records: i64,
-    is_upper_bound: bool,
-}
-
-/// A group with its lag report, which is null if the group has no committed offsets.
+/// A group with its lag report, which is empty if the group has no committed offsets.
 #[derive(Clone, Serialize)]
 struct Group {
     id: String,
     state: String,
-    lag: Value,
+    lag: LagReport,
 }
 
 impl Group {
-    fn records(&self) -> i64 {
-        self.lag["records"].as_i64().unwrap_or(0)
-    }
-
     /// Returns the sort key that puts the longest time lag first, and then the most records.
-    fn lag_order(&self) -> Reverse<(i64, i64)> {
-        Reverse((
-            self.lag["seconds"].as_f64().unwrap_or(0.0) as i64,
-            self.records(),
-        ))
+    fn lag_order(&self) -> Reverse<(i64, Option<u64>)> {
+        let total = &self.lag.total;
+        Reverse((total.seconds.unwrap_or(0.0) as i64, total.records))
     }
 
-    fn lacks_time_lag(&self) -> bool {
-        self.records() > 0 && self.lag["seconds"].is_null()
-    }
-
-    /// Returns whether the group has a lag report that does not count its records yet.
+    /// Returns whether the group has a coordinator's sample that does not count its records yet.
     fn is_new(&self) -> bool {
-        self.lag.is_object() && self.lag["records"].is_null()
+        self.lag.trend.is_some() && self.lag.total.records.is_none()
     }
 
     fn problem(&self) -> Option<Problem> {
-        if self.records() == 0 {
-            return None;
-        }
-
-        let is_far_behind = self.lag["seconds"]
-            .as_f64()
-            .is_some_and(|seconds| seconds >= consumer_lag::FAR_BEHIND_SECONDS);
-        match self.lag["trend"]["state"].as_str() {
-            Some("stalled") => Some(Problem::Stalled),
-            Some("falling_behind") => Some(Problem::Slow),
-            Some("abandoned") => Some(Problem::Abandoned),
-            None if self.state.eq_ignore_ascii_case("empty") => Some(Problem::Abandoned),
-            _ if is_far_behind => Some(Problem::FarBehind),
-            _ => None,
+        match self.lag.status {
+            Some(LagStatus::Stalled) => Some(Problem::Stalled),
+            Some(LagStatus::Blocked) => Some(Problem::Blocked),
+            Some(LagStatus::Incomplete) => Some(Problem::Incomplete),
+            Some(LagStatus::FallingBehind) => Some(Problem::Slow),
+            Some(LagStatus::Abandoned) => Some(Problem::Abandoned),
+            Some(LagStatus::CaughtUp | LagStatus::KeepingUp | LagStatus::Waiting) => None,
+            Some(LagStatus::CatchingUp | LagStatus::Steady | LagStatus::FarBehind) | None => {
+                self.lag.is_far_behind().then_some(Problem::FarBehind)
+            }
         }
     }
 
     fn notice(&self) -> Option<Notice> {
         let problem = self.problem()?;
         let status = match problem {
-            Problem::Stalled | Problem::Slow | Problem::FarBehind => self.trend_text(),
-            Problem::Abandoned => Some("has no members"),
+            Problem::Stalled | Problem::Blocked | Problem::Slow | Problem::FarBehind => {
+                self.trend_text()
+            }
+            Problem::Abandoned => Some("has no members".to_owned()),
+            Problem::Incomplete => {
+                let partitions = format_count(self.lag.total.unreachable as u64, "partition");
+                Some(format!("has an unknown lag in {partitions}"))
+            }
         };
 
-        let lag = self.format_lag();
-        let text = match status {
-            Some(status) => format!("has a lag of {lag} and {status}"),
-            None => format!("has a lag of {lag}"),
-        };
-
+        let lag = self.format_lag().map(|lag| format!("has a lag of {lag}"));
+        let clauses: Vec<String> = lag.into_iter().chain(status).collect();
         Some(Notice {
             severity: problem.severity(),
             subject: self.id.clone(),
-            text,
+            text: clauses.join(" and "),
             next: problem.suggested_action().to_owned(),
             page: format!("/groups/{}", self.id),
         })
     }
 
     /// Returns the coordinator's description of the lag trend, if the trend is known.
-    fn trend_text(&self) -> Option<&str> {
-        let trend = &self.lag["trend"];
-        if trend["state"] == "unknown" {
+    fn trend_text(&self) -> Option<String> {
+        let trend = self.lag.trend.as_ref()?;
+        (trend.state != TrendState::Unknown).then(|| trend.text.clone())
+    }
+
+    /// Formats the lag, as in `up to 5,000 records (3 min behind)`. Returns `None` if no unread record is known.
+    fn format_lag(&self) -> Option<String> {
+        let total = &self.lag.total;
+        let (bound, records) = match total.count() {
+            Count::Unknown => return None,
+            Count::Exact(records) => ("", records),
+            Count::AtMost(records) => ("up to ", records),
+            Count::AtLeast(records) => ("at least ", records),
+            Count::About(records) => ("about ", records),
+        };
+        if records == 0 {
             return None;
         }
-        trend["text"].as_str()
-    }
 
-    /// Formats the lag, as in `up to 5,000 records (3 min behind)`.
-    fn format_lag(&self) -> String {
-        let bound = if self.lag["is_upper_bound"] == true {
-            "up to "
-        } else {
-            ""
-        };
-        let plural = if self.records() == 1 { "" } else { "s" };
-        let records = format!("{bound}{} record{plural}", format_thousands(self.records()));
-
-        match self.lag["seconds"].as_f64() {
+        let records = format!("{bound}{}", format_count(records, "record"));
+        Some(match total.seconds {
             Some(seconds) => format!("{records} ({})", format_time_lag(seconds)),
             None => records,
-        }
+        })
     }
+}
+
+fn format_count(count: u64, noun: &str) -> String {
+    let plural_suffix = if count == 1 { "" } else { "s" };
+    format!("{} {noun}{plural_suffix}", format_thousands(count))
 }
 
 fn format_time_lag(seconds: f64) -> String {
@@ -198,18 +196,10 @@ pub(super) async fn notices_and_summary(
 
 /// Summarizes `groups`, which are sorted by descending lag.
 fn summarize(groups: &[Group], omitted_notices: usize) -> GroupsSummary {
-    let lag = TotalLag {
-        records: groups
-            .iter()
-            .map(Group::records)
-            .fold(0, i64::saturating_add),
-        is_upper_bound: groups
-            .iter()
-            .any(|group| group.lag["is_upper_bound"] == true),
-    };
+    let lag = consumer_lag::total_of_groups(groups.iter().map(|group| group.lag.total));
     let top = groups
         .iter()
-        .filter(|group| !group.lag["records"].is_null())
+        .filter(|group| group.lag.total.records.is_some())
         .take(MAX_TOP_GROUPS);
 
     GroupsSummary {
@@ -217,7 +207,10 @@ fn summarize(groups: &[Group], omitted_notices: usize) -> GroupsSummary {
         lag,
         top: top.cloned().collect(),
         omitted_notices,
-        without_time_lag: groups.iter().filter(|group| group.lacks_time_lag()).count(),
+        without_time_lag: groups
+            .iter()
+            .filter(|group| group.lag.total.lacks_time_lag())
+            .count(),
     }
 }
 
@@ -226,8 +219,9 @@ fn summarize(groups: &[Group], omitted_notices: usize) -> GroupsSummary {
 /// A coordinator's sample is up to a minute old: a stalled group may have committed since, and a new group's sample has
 /// no topics. A lag computed from offsets has no time lag, and may consist of transaction markers.
 async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
-    let is_doubtful =
-        |group: &&mut Group| group.lacks_time_lag() || group.problem().is_some() || group.is_new();
+    let is_doubtful = |group: &&mut Group| {
+        group.lag.total.lacks_time_lag() || group.problem().is_some() || group.is_new()
+    };
     let mut doubtful: Vec<&mut Group> = groups.iter_mut().filter(is_doubtful).collect();
     doubtful.sort_by_cached_key(|group| (group.is_new(), group.problem(), group.lag_order()));
 
@@ -243,30 +237,69 @@ async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
 }
 
 async fn measure_lag(ctx: &UserContext, group: &mut Group) {
-    match consumer_lag::describe_with_lag(ctx, &group.id, &Value::Null).await {
-        Ok((_, current)) => {
-            for field in ["records", "is_upper_bound", "seconds", "trend"] {
-                group.lag[field] = current[field].clone();
-            }
+    let measure = async {
+        let description = lag::describe_group(&ctx.admin, &group.id).await?;
+        lag::current_lag(&ctx.admin, &description, timestamps::now_ms).await
+    };
+
+    match measure.await {
+        Ok(current) => {
+            // The overview shows no partitions, of which a group can have thousands.
+            group.lag = LagReport {
+                partitions: Vec::new(),
+                recent: group.lag.recent.take(),
+                ..current
+            };
         }
         // The listed lag remains, for example if the user may list the group but not describe it.
-        Err(error) => tracing::debug!(reason = error.message(), "failed to measure a group's lag"),
+        Err(error) => tracing::debug!(reason = %error, "failed to measure a group's lag"),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Group, Problem};
-    use serde_json::json;
+    use admin_tools::lag::LagReport;
+    use serde_json::{Value, json};
 
     fn group(state: &str, records: i64, seconds: f64, trend: Option<&str>) -> Group {
+        group_with(
+            state,
+            json!({"topic": "t", "records": records, "seconds": seconds}),
+            trend,
+        )
+    }
+
+    fn group_with(state: &str, topic: Value, trend: Option<&str>) -> Group {
         let trend = trend.map(|state| json!({"state": state, "text": "has a trend"}));
-        let lag = json!({"records": records, "is_upper_bound": false, "seconds": seconds, "trend": trend});
+        let lag = json!({"topics": Value::Array(vec![topic]), "trend": trend}).to_string();
         Group {
             id: "g".to_owned(),
             state: state.to_owned(),
-            lag,
+            lag: LagReport::parse(lag.as_bytes(), state).unwrap(),
         }
+    }
+
+    #[test]
+    fn group_with_unknown_or_blocked_records_needs_attention() {
+        let text = |topic, trend| {
+            group_with("Stable", topic, Some(trend))
+                .notice()
+                .map(|notice| notice.text)
+        };
+        let offline = |records| json!({"topic": "t", "records": records, "unreachable": 1});
+        let held_back = || json!({"topic": "t", "records": 0, "in_transactions": 5_005});
+
+        assert_eq!(
+            text(offline(0), "unknown").unwrap(),
+            "has an unknown lag in 1 partition"
+        );
+        assert_eq!(
+            text(offline(33), "unknown").unwrap(),
+            "has a lag of at least 33 records and has an unknown lag in 1 partition"
+        );
+        assert_eq!(text(held_back(), "blocked").unwrap(), "has a trend");
+        assert_eq!(text(held_back(), "waiting"), None);
     }
 
     /// Regression test: a group with members was reported only if its trend was `falling_behind`.

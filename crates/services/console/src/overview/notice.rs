@@ -22,7 +22,7 @@ pub(super) enum Severity {
 }
 
 /// Formats a number with thousands separators, as in `1,234,567`.
-pub(super) fn format_thousands(number: i64) -> String {
+pub(super) fn format_thousands(number: u64) -> String {
     let digits = number.to_string();
 
     let mut formatted = String::new();

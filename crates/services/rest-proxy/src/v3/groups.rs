@@ -1,25 +1,58 @@
 //! v3 endpoints for consumer groups, their members and their lag.
 
 use super::{HandlerResult, V3Request};
+use crate::clock;
 use crate::reply::{ProxyError, Reply};
-use crate::user_proxy::UserProxy;
+use admin_tools::lag::{self, OffsetState};
 use axum::extract::Path;
-use client::{GroupMember, Isolation, ListedGroup};
+use client::{GroupMember, ListedGroup};
+use schema_formats::rest::percent_encode;
 use serde_json::{Value, json};
 
 /// A group's lag in one partition.
-struct PartitionLag<'a> {
+struct PartitionLag {
     topic: String,
     partition: i32,
     committed: i64,
     end: i64,
+    /// The unread records, including those behind an open transaction, for which the API has no separate field.
+    records: u64,
     /// The member that the partition is assigned to.
-    member: Option<&'a GroupMember>,
+    member: Option<GroupMember>,
 }
 
-impl PartitionLag<'_> {
-    fn record_count(&self) -> i64 {
-        (self.end - self.committed).max(0)
+impl PartitionLag {
+    /// Returns `None` for a partition that has no committed offset or no longer exists. Fails if the lag is unknown,
+    /// which the API cannot express.
+    fn new(
+        entry: lag::PartitionLag,
+        members: &[GroupMember],
+    ) -> Result<Option<PartitionLag>, ProxyError> {
+        let Some(committed) = entry
+            .committed
+            .filter(|_| entry.state != OffsetState::Deleted)
+        else {
+            return Ok(None);
+        };
+        let (Some(end), Some(records)) = (entry.log_end, entry.lag.records) else {
+            let reason = format!(
+                "the lag in {}-{} is unknown, because the partition's leader is unavailable",
+                entry.topic, entry.partition
+            );
+            return Err(ProxyError::new(503, reason));
+        };
+
+        let member = members
+            .iter()
+            .find(|member| entry.member.as_ref() == Some(&member.id));
+        Ok(Some(PartitionLag {
+            topic: entry.topic,
+            partition: entry.partition,
+            committed,
+            end,
+            records: records.saturating_add(entry.lag.in_transactions.unwrap_or(0)),
+            member: member.cloned(),
+        }))
     }
 }
 
@@ -52,7 +85,7 @@ impl V3Request {
     ) -> HandlerResult {
         let members = self.members(&group).await?;
 
-        let path = format!("/consumer-groups/{group}/consumers");
+        let path = format!("{}/consumers", group_path(&group));
         let consumers = members
             .iter()
             .map(|member| self.consumer_json(&group, member));
@@ -81,10 +114,9 @@ impl V3Request {
         self,
         Path((_cluster, group)): Path<(String, String)>,
     ) -> HandlerResult {
-        let members = self.members(&group).await?;
-        let lags = self.lags(&group, &members).await?;
+        let lags = self.lags(&group, |_| true).await?;
 
-        let path = format!("/consumer-groups/{group}/lags");
+        let path = format!("{}/lags", group_path(&group));
         let lags = lags.iter().map(|lag| self.lag_json(&group, lag));
         Ok(self.list_reply("KafkaConsumerLagList", &path, lags))
     }
@@ -93,12 +125,11 @@ impl V3Request {
         self,
         Path((_cluster, group, topic, partition)): Path<(String, String, String, String)>,
     ) -> HandlerResult {
-        let members = self.members(&group).await?;
-        let lags = self.lags(&group, &members).await?;
-        let lag = lags
-            .iter()
-            .find(|lag| lag.topic == topic && lag.partition.to_string() == partition)
-            .ok_or_else(ProxyError::not_found)?;
+        let is_selected = |entry: &lag::PartitionLag| {
+            entry.topic == topic && entry.partition.to_string() == partition
+        };
+        let lags = self.lags(&group, is_selected).await?;
+        let lag = lags.first().ok_or_else(ProxyError::not_found)?;
 
         Ok(Reply::ok(self.lag_json(&group, lag)))
     }
@@ -107,8 +138,7 @@ impl V3Request {
         self,
         Path((_cluster, group)): Path<(String, String)>,
     ) -> HandlerResult {
-        let members = self.members(&group).await?;
-        let lags = self.lags(&group, &members).await?;
+        let lags = self.lags(&group, |_| true).await?;
 
         Ok(Reply::ok(self.lag_summary_json(&group, &lags)?))
     }
@@ -139,7 +169,7 @@ impl V3Request {
     }
 
     async fn group_json(&self, group: &ListedGroup) -> Result<Value, ProxyError> {
-        let path = format!("/consumer-groups/{}", group.id);
+        let path = group_path(&group.id);
         let described = self.proxy.admin.describe_group(&group.id, false).await?;
         Ok(self.resource_json("KafkaConsumerGroup", &path, &format!("/consumer-group={}", group.id), json!({
             "consumer_group_id": group.id,
@@ -155,7 +185,7 @@ impl V3Request {
     }
 
     fn consumer_json(&self, group: &str, member: &GroupMember) -> Value {
-        let path = format!("/consumer-groups/{group}/consumers/{}", member.id);
+        let path = consumer_path(group, &member.id);
         let name = format!("/consumer-group={group}/consumer={}", member.id);
         self.resource_json(
             "KafkaConsumer",
@@ -169,10 +199,7 @@ impl V3Request {
     }
 
     fn assignments_json(&self, group: &str, member: &GroupMember) -> Value {
-        let path = format!(
-            "/consumer-groups/{group}/consumers/{}/assignments",
-            member.id
-        );
+        let path = format!("{}/assignments", consumer_path(group, &member.id));
 
         let mut assignments = Vec::new();
         for (topic, partitions) in member.assignment.iter().flatten() {
@@ -190,7 +217,7 @@ impl V3Request {
 
     fn assignment_json(&self, group: &str, consumer: &str, topic: &str, partition: i32) -> Value {
         let location = format!("{topic}/partitions/{partition}");
-        let path = format!("/consumer-groups/{group}/consumers/{consumer}/assignments/{location}");
+        let path = format!("{}/assignments/{location}", consumer_path(group, consumer));
         let name = format!(
             "/consumer-group={group}/consumer={consumer}/assignment={topic}/partition={partition}"
         );
@@ -198,51 +225,42 @@ impl V3Request {
         let fields = json!({
             "consumer_group_id": group, "consumer_id": consumer, "topic_name": topic, "partition_id": partition,
             "partition": self.related_link(&format!("/topics/{location}")),
-            "lag": self.related_link(&format!("/consumer-groups/{group}/lags/{location}")),
+            "lag": self.related_link(&format!("{}/lags/{location}", group_path(group))),
         });
         self.resource_json("KafkaConsumerAssignment", &path, &name, fields)
     }
 
-    /// Returns the lag in each partition for which the group has committed an offset.
-    async fn lags<'m>(
+    /// Returns the lag in each selected partition for which the group has committed an offset.
+    async fn lags(
         &self,
         group: &str,
-        members: &'m [GroupMember],
-    ) -> Result<Vec<PartitionLag<'m>>, ProxyError> {
-        let UserProxy { admin, client, .. } = &*self.proxy;
-        let offsets = admin.group_offsets(group, Isolation::ReadCommitted).await?;
+        is_selected: impl Fn(&lag::PartitionLag) -> bool,
+    ) -> Result<Vec<PartitionLag>, ProxyError> {
+        self.find_group(group).await?;
+        let admin = &self.proxy.admin;
+        let description = lag::describe_group(admin, group).await?;
+        let report =
+            lag::current_lag(admin, &description, || clock::to_millis(clock::now())).await?;
 
         let mut lags = Vec::new();
-        for ((topic, partition), committed) in offsets {
-            let (_, end) = client
-                .offset_range(&topic, partition, Isolation::ReadUncommitted)
-                .await?;
-            let member = members
-                .iter()
-                .find(|member| is_assigned(member, &topic, partition));
-
-            lags.push(PartitionLag {
-                topic,
-                partition,
-                committed: committed.offset,
-                end,
-                member,
-            });
+        for entry in report.partitions.into_iter().filter(is_selected) {
+            lags.extend(PartitionLag::new(entry, &description.members)?);
         }
-
         Ok(lags)
     }
 
-    fn lag_json(&self, group: &str, lag: &PartitionLag<'_>) -> Value {
+    fn lag_json(&self, group: &str, lag: &PartitionLag) -> Value {
         let PartitionLag {
             topic,
             partition,
             committed,
             end,
+            records,
             member,
         } = lag;
+        let member = member.as_ref();
 
-        let path = format!("/consumer-groups/{group}/lags/{topic}/partitions/{partition}");
+        let path = format!("{}/lags/{topic}/partitions/{partition}", group_path(group));
         let name = format!("/consumer-group={group}/lag={topic}/partition={partition}");
 
         self.resource_json(
@@ -254,27 +272,21 @@ impl V3Request {
                 "consumer_id": member.map_or("", |member| &member.id),
                 "instance_id": member.and_then(|member| member.instance_id.as_ref()),
                 "client_id": member.map_or("", |member| &member.client_id),
-                "current_offset": committed, "log_end_offset": end, "lag": lag.record_count(),
+                "current_offset": committed, "log_end_offset": end, "lag": records,
             }),
         )
     }
 
     /// Returns the maximum and total lag.
-    fn lag_summary_json(
-        &self,
-        group: &str,
-        lags: &[PartitionLag<'_>],
-    ) -> Result<Value, ProxyError> {
+    fn lag_summary_json(&self, group: &str, lags: &[PartitionLag]) -> Result<Value, ProxyError> {
         let largest = lags
             .iter()
-            .max_by_key(|lag| lag.record_count())
+            .max_by_key(|lag| lag.records)
             .ok_or_else(ProxyError::not_found)?;
-        let member = largest.member;
-        let consumer = member.map(|member| {
-            self.related_link(&format!("/consumer-groups/{group}/consumers/{}", member.id))
-        });
+        let member = largest.member.as_ref();
+        let consumer = member.map(|member| self.related_link(&consumer_path(group, &member.id)));
 
-        let path = format!("/consumer-groups/{group}/lag-summary");
+        let path = format!("{}/lag-summary", group_path(group));
         Ok(self.resource_json(
             "KafkaConsumerGroupLagSummary",
             &path,
@@ -286,8 +298,8 @@ impl V3Request {
                 "max_lag_client_id": member.map_or("", |member| &member.client_id),
                 "max_lag_topic_name": largest.topic,
                 "max_lag_partition_id": largest.partition,
-                "max_lag": largest.record_count(),
-                "total_lag": lags.iter().map(PartitionLag::record_count).sum::<i64>(),
+                "max_lag": largest.records,
+                "total_lag": lags.iter().map(|lag| lag.records).sum::<u64>(),
                 "max_lag_consumer": consumer,
                 "max_lag_partition":
                     self.related_link(&format!("/topics/{}/partitions/{}", largest.topic, largest.partition)),
@@ -296,14 +308,16 @@ impl V3Request {
     }
 }
 
-fn is_assigned(member: &GroupMember, topic: &str, partition: i32) -> bool {
-    let Some(assignment) = &member.assignment else {
-        return false;
-    };
+fn group_path(group: &str) -> String {
+    format!("/consumer-groups/{}", percent_encode(group))
+}
 
-    assignment
-        .get(topic)
-        .is_some_and(|partitions| partitions.contains(&partition))
+fn consumer_path(group: &str, consumer: &str) -> String {
+    format!(
+        "{}/consumers/{}",
+        group_path(group),
+        percent_encode(consumer)
+    )
 }
 
 /// Converts a name such as `PreparingRebalance` to `PREPARING_REBALANCE`.
@@ -316,4 +330,35 @@ fn to_upper_snake_case(name: &str) -> String {
         capitals.push(ch.to_ascii_uppercase());
     }
     capitals
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PartitionLag, consumer_path};
+    use serde_json::json;
+
+    #[test]
+    fn unknown_or_blocked_lag_is_not_reported_as_zero() {
+        let records = |state: &str, log_end: Option<i64>, records: Option<u64>| {
+            let entry = json!({
+                "topic": "t", "partition": 0, "state": state, "committed": 5, "log_end": log_end, "records": records,
+                "in_transactions": 30,
+            });
+            let lag = PartitionLag::new(serde_json::from_value(entry).unwrap(), &[]);
+            lag.map(|lag| lag.map(|lag| lag.records))
+                .map_err(|error| error.status())
+        };
+
+        assert_eq!(records("committed", Some(35), Some(0)), Ok(Some(30)));
+        assert_eq!(records("unreachable", None, None), Err(503));
+        assert_eq!(records("deleted", None, None), Ok(None));
+    }
+
+    #[test]
+    fn names_in_links_are_percent_encoded() {
+        assert_eq!(
+            consumer_path("a/b c", "m?"),
+            "/consumer-groups/a%2Fb%20c/consumers/m%3F"
+        );
+    }
 }

@@ -3,14 +3,15 @@
 //! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
 use super::inspect;
-use crate::cmd::cluster::feature_levels::{FEATURE_HEADINGS, feature_row, feature_to_json};
-use admin_tools::{ClusterHealth, HealthProblem};
+use crate::cmd::cluster::feature_levels::{
+    FEATURE_HEADINGS, FeatureJson, feature_json, feature_row,
+};
+use crate::json::print_json;
+use admin_tools::{BrokerReport, ClusterHealth, HealthProblem};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
-use client::{
-    Admin, BrokerNode, ClusterDescription, FeatureLevel, QuorumDescription, QuorumReplica,
-};
-use serde_json::{Value, json};
+use client::{Admin, ClusterDescription, FeatureLevel, QuorumDescription, QuorumReplica};
+use serde::Serialize;
 use std::collections::BTreeSet;
 use types::ErrorCode;
 
@@ -19,14 +20,17 @@ const MAX_LISTED_PARTITIONS: usize = 50;
 
 pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
     let health = ok_if_available(admin_tools::check_health(admin).await)?;
+    let cluster = admin.describe_cluster().await?;
+    let features = admin.features().await?;
     let described = ClusterOverview {
-        cluster: admin.describe_cluster().await?,
-        features: admin.features().await?,
+        reports: admin_tools::query_brokers(admin, &cluster, 0).await,
+        cluster,
+        features,
         quorum: health.as_ref().and_then(|health| health.quorum.clone()),
         health,
     };
     match format {
-        OutputFormat::Json => output::print_json_line(&described.to_json()),
+        OutputFormat::Json => print_json(&described.to_json()),
         OutputFormat::Text => described.print(),
     }
 }
@@ -43,12 +47,63 @@ fn ok_if_available<T>(result: Result<T, client::Error>) -> Result<Option<T>, cli
 
 struct ClusterOverview {
     cluster: ClusterDescription,
+    reports: Vec<BrokerReport>,
     features: Vec<FeatureLevel>,
     quorum: Option<QuorumDescription>,
     health: Option<ClusterHealth>,
 }
 
+#[derive(Serialize)]
+struct ClusterJson<'a> {
+    cluster_id: &'a str,
+    controller: i32,
+    brokers: Vec<BrokerJson<'a>>,
+    quorum: Option<QuorumJson>,
+    features: Vec<FeatureJson<'a>>,
+    nodes: Vec<NodeOverview>,
+    under_replicated: Option<UnderReplicatedJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct BrokerJson<'a> {
+    id: i32,
+    host: &'a str,
+    port: i32,
+    rack: Option<&'a str>,
+    fenced: bool,
+}
+
+#[derive(Serialize)]
+struct QuorumJson {
+    leader: i32,
+    leader_epoch: i32,
+    high_watermark: i64,
+    voters: Vec<QuorumReplicaJson>,
+    observers: Vec<QuorumReplicaJson>,
+}
+
+#[derive(Serialize)]
+struct QuorumReplicaJson {
+    node: i32,
+    log_end_offset: i64,
+}
+
+#[derive(Serialize)]
+struct UnderReplicatedJson<'a> {
+    count: usize,
+    total: usize,
+    partitions: Vec<PartitionProblemJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct PartitionProblemJson<'a> {
+    partition: &'a str,
+    reason: &'a str,
+    fix: &'a str,
+}
+
 /// A broker, a member of the metadata quorum, or both.
+#[derive(Serialize)]
 struct NodeOverview {
     id: i32,
     /// The node's roles. `controller` means a voter. An `observer` replicates the metadata log but is neither a voter
@@ -59,8 +114,13 @@ struct NodeOverview {
     rack: Option<String>,
     /// Metadata log lag in offsets, if the active controller knows it.
     metadata_lag: Option<i64>,
+    #[serde(rename = "fenced")]
     is_fenced: bool,
+    #[serde(rename = "active_controller")]
     is_active_controller: bool,
+    /// Whether the broker is unfenced and has responded. `None` if the node is not a broker.
+    #[serde(rename = "online")]
+    is_online: Option<bool>,
 }
 
 impl ClusterOverview {
@@ -112,6 +172,11 @@ impl ClusterOverview {
             metadata_lag: self.metadata_lag(id),
             is_fenced: broker.is_some_and(|(_, is_fenced)| *is_fenced),
             is_active_controller: quorum.is_some_and(|quorum| quorum.leader_id == id),
+            is_online: self
+                .reports
+                .iter()
+                .find(|report| report.node.id == id)
+                .map(BrokerReport::is_online),
         }
     }
 
@@ -127,23 +192,31 @@ impl ClusterOverview {
             .quorum_members()
             .find(|replica| replica.node_id == id && replica.log_end_offset >= 0)?;
 
-        Some(inspect::quorum_replica_lag(quorum, replica))
+        inspect::quorum_replica_lag(quorum, replica)
     }
 
-    fn to_json(&self) -> Value {
-        let broker = |(node, fenced): &(BrokerNode, bool)| {
-            json!({
-                "id": node.id, "host": node.host, "port": node.port, "rack": node.rack, "fenced": fenced,
-            })
-        };
-        json!({
-            "cluster_id": self.cluster.cluster_id, "controller": self.cluster.controller_id,
-            "brokers": self.cluster.brokers.iter().map(broker).collect::<Vec<_>>(),
-            "quorum": self.quorum.as_ref().map(quorum_to_json),
-            "features": self.features.iter().map(feature_to_json).collect::<Vec<_>>(),
-            "nodes": self.nodes().iter().map(NodeOverview::to_json).collect::<Vec<_>>(),
-            "under_replicated": self.health.as_ref().map(under_replicated_to_json),
-        })
+    fn to_json(&self) -> ClusterJson<'_> {
+        let brokers = self
+            .cluster
+            .brokers
+            .iter()
+            .map(|(node, is_fenced)| BrokerJson {
+                id: node.id,
+                host: &node.host,
+                port: node.port,
+                rack: node.rack.as_deref(),
+                fenced: *is_fenced,
+            });
+
+        ClusterJson {
+            cluster_id: &self.cluster.cluster_id,
+            controller: self.cluster.controller_id,
+            brokers: brokers.collect(),
+            quorum: self.quorum.as_ref().map(quorum_json),
+            features: self.features.iter().map(feature_json).collect(),
+            nodes: self.nodes(),
+            under_replicated: self.health.as_ref().map(under_replicated_json),
+        }
     }
 
     fn print(&self) -> Result<(), Failure> {
@@ -197,14 +270,6 @@ impl ClusterOverview {
 }
 
 impl NodeOverview {
-    fn to_json(&self) -> Value {
-        json!({
-            "id": self.id, "roles": self.roles, "address": self.address, "rack": self.rack,
-            "metadata_lag": self.metadata_lag, "fenced": self.is_fenced,
-            "active_controller": self.is_active_controller,
-        })
-    }
-
     fn to_table_row(&self) -> Vec<String> {
         let mut states = Vec::new();
         if self.is_active_controller {
@@ -212,6 +277,8 @@ impl NodeOverview {
         }
         if self.is_fenced {
             states.push("fenced");
+        } else if self.is_online == Some(false) {
+            states.push("not responding");
         }
 
         vec![
@@ -226,13 +293,19 @@ impl NodeOverview {
     }
 }
 
-fn quorum_to_json(quorum: &QuorumDescription) -> Value {
-    let replica = |replica: &QuorumReplica| json!({"node": replica.node_id, "log_end_offset": replica.log_end_offset});
-    json!({
-        "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
-        "voters": quorum.voters.iter().map(replica).collect::<Vec<_>>(),
-        "observers": quorum.observers.iter().map(replica).collect::<Vec<_>>(),
-    })
+fn quorum_json(quorum: &QuorumDescription) -> QuorumJson {
+    let replica = |replica: &QuorumReplica| QuorumReplicaJson {
+        node: replica.node_id,
+        log_end_offset: replica.log_end_offset,
+    };
+
+    QuorumJson {
+        leader: quorum.leader_id,
+        leader_epoch: quorum.leader_epoch,
+        high_watermark: quorum.high_watermark,
+        voters: quorum.voters.iter().map(replica).collect(),
+        observers: quorum.observers.iter().map(replica).collect(),
+    }
 }
 
 fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
@@ -269,15 +342,22 @@ fn partition_problems(health: &ClusterHealth) -> Vec<&HealthProblem> {
         .collect()
 }
 
-fn under_replicated_to_json(health: &ClusterHealth) -> Value {
+fn under_replicated_json(health: &ClusterHealth) -> UnderReplicatedJson<'_> {
     let faults = partition_problems(health);
-    let to_json = |problem: &&HealthProblem| json!({"partition": problem.subject, "reason": problem.reason, "fix": problem.fix});
-    let listed: Vec<_> = faults
+    let listed = faults
         .iter()
         .take(MAX_LISTED_PARTITIONS)
-        .map(to_json)
-        .collect();
-    json!({"count": faults.len(), "total": health.partitions, "partitions": listed})
+        .map(|problem| PartitionProblemJson {
+            partition: &problem.subject,
+            reason: &problem.reason,
+            fix: &problem.fix,
+        });
+
+    UnderReplicatedJson {
+        count: faults.len(),
+        total: health.partitions,
+        partitions: listed.collect(),
+    }
 }
 
 /// Prints under-replicated partitions. Brokers omit topics that the user may not describe, so the summary states how

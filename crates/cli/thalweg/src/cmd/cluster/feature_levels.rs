@@ -1,7 +1,7 @@
 //! Formats feature levels as table rows and as JSON.
 
 use client::FeatureLevel;
-use serde_json::{Value, json};
+use serde::Serialize;
 
 pub(super) const FEATURE_HEADINGS: [&str; 3] = ["FEATURE", "FINALIZED", "SUPPORTED"];
 
@@ -20,9 +20,18 @@ pub(super) fn feature_row(feature: &FeatureLevel) -> Vec<String> {
     ]
 }
 
-pub(super) fn feature_to_json(feature: &FeatureLevel) -> Value {
-    json!({
-        "name": feature.name, "finalized": feature.finalized,
-        "supported": feature.supported.map(|(min, max)| json!([min, max])),
-    })
+#[derive(Serialize)]
+pub(super) struct FeatureJson<'a> {
+    name: &'a str,
+    finalized: Option<i16>,
+    /// The lowest and the highest level.
+    supported: Option<(i16, i16)>,
+}
+
+pub(super) fn feature_json(feature: &FeatureLevel) -> FeatureJson<'_> {
+    FeatureJson {
+        name: &feature.name,
+        finalized: feature.finalized,
+        supported: feature.supported,
+    }
 }

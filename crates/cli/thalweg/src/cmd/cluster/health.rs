@@ -1,11 +1,12 @@
 //! `thalweg cluster health`: reports cluster problems and their causes, the most serious first.
 
+use crate::json::print_json;
 use admin_tools::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_count, sanitize_for_terminal};
 use cli_common::style::Style;
 use client::Admin;
-use serde_json::{Value, json};
+use serde::Serialize;
 use tokio::time::{Duration, Instant, sleep};
 
 /// The maximum number of findings in text output. The JSON output has no such limit.
@@ -13,6 +14,15 @@ const MAX_LISTED_FINDINGS: usize = 20;
 
 /// The pause between two checks of `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Serialize)]
+struct HealthJson<'a> {
+    healthy: bool,
+    brokers: usize,
+    partitions: usize,
+    findings: &'a [HealthFinding],
+    problems: &'a [HealthProblem],
+}
 
 /// Repeats the health check until it finds no problem or the command's timeout has passed. Returns the last result.
 pub(super) async fn await_healthy(connection: &ConnectionArgs) -> Result<ClusterHealth, Failure> {
@@ -51,11 +61,13 @@ pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), 
     let findings = HealthFinding::group(&problems);
 
     if format == OutputFormat::Json {
-        output::print_json_line(&json!({
-            "healthy": is_healthy, "brokers": brokers, "partitions": partitions,
-            "findings": findings.iter().map(finding_to_json).collect::<Vec<_>>(),
-            "problems": problems.iter().map(problem_to_json).collect::<Vec<_>>(),
-        }))?;
+        print_json(&HealthJson {
+            healthy: is_healthy,
+            brokers,
+            partitions,
+            findings: &findings,
+            problems: &problems,
+        })?;
     } else {
         if is_healthy {
             let sizes = format_args!(" {}", sizes.join(", "));
@@ -136,28 +148,4 @@ fn summarize(problems: &[HealthProblem], partitions: usize) -> String {
          {degraded} under-replicated or damaged",
         format_count(partitions, "partition"),
     )
-}
-
-fn finding_to_json(finding: &HealthFinding) -> Value {
-    let HealthFinding {
-        severity,
-        subject,
-        reason,
-        details,
-        fix,
-    } = finding;
-    json!({"severity": severity.label(), "subject": subject, "reason": reason, "details": details, "fix": fix})
-}
-
-fn problem_to_json(problem: &HealthProblem) -> Value {
-    let progress = problem.progress.map(|progress| {
-        json!({
-            "lag_records": progress.lag_records, "bytes_per_second": progress.bytes_per_second,
-            "lag_decrease_per_minute": progress.lag_decrease_per_minute, "idle_ms": progress.idle_ms,
-        })
-    });
-    json!({
-        "severity": problem.severity.label(), "subject": problem.subject, "reason": problem.reason,
-        "detail": problem.detail, "progress": progress, "fix": problem.fix,
-    })
 }

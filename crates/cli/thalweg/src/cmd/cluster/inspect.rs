@@ -1,6 +1,7 @@
 //! Commands that inspect a cluster: log directories, the metadata quorum, API versions and features.
 
-use crate::cmd::cluster::feature_levels::{FEATURE_HEADINGS, feature_row, feature_to_json};
+use crate::cmd::cluster::feature_levels::{FEATURE_HEADINGS, feature_json, feature_row};
+use crate::json::print_json;
 use crate::names;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes};
@@ -10,6 +11,7 @@ use client::{
     QuorumReplica, SupportedApi,
 };
 use metadata::{METADATA_VERSION, MetadataVersion};
+use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 
@@ -31,6 +33,43 @@ const QUORUM_HEADINGS: [&str; 6] = [
     "LAST CAUGHT UP",
 ];
 
+#[derive(Serialize)]
+struct LogDirJson<'a> {
+    broker: i32,
+    path: &'a str,
+    error: Option<&'a str>,
+    total_bytes: i64,
+    usable_bytes: i64,
+    replicas: Vec<ReplicaJson<'a>>,
+}
+
+#[derive(Serialize)]
+struct ReplicaJson<'a> {
+    topic: &'a str,
+    partition: i32,
+    bytes: i64,
+    offset_lag: i64,
+    is_future: bool,
+}
+
+#[derive(Serialize)]
+struct QuorumJson {
+    leader: i32,
+    leader_epoch: i32,
+    high_watermark: i64,
+    replicas: Vec<QuorumReplicaJson>,
+}
+
+#[derive(Serialize)]
+struct QuorumReplicaJson {
+    node: i32,
+    role: &'static str,
+    log_end_offset: i64,
+    lag: Option<i64>,
+    last_fetch_ms: i64,
+    last_caught_up_ms: i64,
+}
+
 /// Runs `thalweg cluster log-dirs` for `brokers`, or for all brokers if it is empty.
 pub(super) async fn log_dirs(
     admin: &Admin,
@@ -45,7 +84,7 @@ pub(super) async fn log_dirs(
     for &broker in &brokers {
         for dir in admin.describe_log_dirs(broker).await? {
             match format {
-                OutputFormat::Json => output::print_json_line(&log_dir_to_json(broker, &dir))?,
+                OutputFormat::Json => print_json(&log_dir_json(broker, &dir))?,
                 OutputFormat::Text => {
                     dir_rows.push(log_dir_row(broker, &dir));
                     replicas.extend(dir.replicas.into_iter().map(|replica| (broker, replica)));
@@ -99,18 +138,23 @@ fn select_brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32
     Ok(serving)
 }
 
-fn log_dir_to_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {
-    let replicas = dir.replicas.iter().map(|replica| {
-        json!({
-            "topic": replica.topic, "partition": replica.partition, "bytes": replica.size_bytes,
-            "offset_lag": replica.offset_lag, "is_future": replica.is_future,
-        })
+fn log_dir_json(broker: i32, dir: &LogDirDescription) -> LogDirJson<'_> {
+    let replicas = dir.replicas.iter().map(|replica| ReplicaJson {
+        topic: &replica.topic,
+        partition: replica.partition,
+        bytes: replica.size_bytes,
+        offset_lag: replica.offset_lag,
+        is_future: replica.is_future,
     });
 
-    json!({
-        "broker": broker, "path": dir.path, "error": dir.error, "total_bytes": dir.total_bytes,
-        "usable_bytes": dir.usable_bytes, "replicas": replicas.collect::<Vec<_>>(),
-    })
+    LogDirJson {
+        broker,
+        path: &dir.path,
+        error: dir.error.as_deref(),
+        total_bytes: dir.total_bytes,
+        usable_bytes: dir.usable_bytes,
+        replicas: replicas.collect(),
+    }
 }
 
 fn log_dir_row(broker: i32, dir: &LogDirDescription) -> Vec<String> {
@@ -159,12 +203,14 @@ pub(super) async fn print_quorum_status(
 
     if format == OutputFormat::Json {
         let replicas: Vec<_> = replicas
-            .map(|(replica, role)| quorum_replica_to_json(&quorum, replica, role))
+            .map(|(replica, role)| quorum_replica_json(&quorum, replica, role))
             .collect();
-        return output::print_json_line(&json!({
-            "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
-            "replicas": replicas,
-        }));
+        return print_json(&QuorumJson {
+            leader: quorum.leader_id,
+            leader_epoch: quorum.leader_epoch,
+            high_watermark: quorum.high_watermark,
+            replicas,
+        });
     }
 
     output::print_line(format_args!(
@@ -179,16 +225,19 @@ pub(super) async fn print_quorum_status(
     output::print_table(&QUORUM_HEADINGS, &rows)
 }
 
-fn quorum_replica_to_json(
+fn quorum_replica_json(
     quorum: &QuorumDescription,
     replica: &QuorumReplica,
-    role: &str,
-) -> serde_json::Value {
-    json!({
-        "node": replica.node_id, "role": role, "log_end_offset": replica.log_end_offset,
-        "lag": quorum_replica_lag(quorum, replica), "last_fetch_ms": replica.last_fetch_ms,
-        "last_caught_up_ms": replica.last_caught_up_ms,
-    })
+    role: &'static str,
+) -> QuorumReplicaJson {
+    QuorumReplicaJson {
+        node: replica.node_id,
+        role,
+        log_end_offset: replica.log_end_offset,
+        lag: quorum_replica_lag(quorum, replica),
+        last_fetch_ms: replica.last_fetch_ms,
+        last_caught_up_ms: replica.last_caught_up_ms,
+    }
 }
 
 /// Formats a row of the quorum table. A negative timestamp is unknown, and shown as a dash.
@@ -220,21 +269,22 @@ fn quorum_replica_row(
         replica.node_id.to_string(),
         role.to_owned(),
         replica.log_end_offset.to_string(),
-        quorum_replica_lag(quorum, replica).to_string(),
+        quorum_replica_lag(quorum, replica).map_or("-".to_owned(), |lag| lag.to_string()),
         last_fetch,
         last_caught_up,
     ]
 }
 
-/// Returns how many offsets a quorum replica is behind the leader.
-pub(super) fn quorum_replica_lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
+/// Returns how many offsets a quorum replica is behind the leader, if the leader knows its log end offset.
+pub(super) fn quorum_replica_lag(
+    quorum: &QuorumDescription,
+    replica: &QuorumReplica,
+) -> Option<i64> {
     let leader = quorum
         .voters
         .iter()
-        .find(|voter| voter.node_id == quorum.leader_id);
-    leader.map_or(0, |leader| {
-        (leader.log_end_offset - replica.log_end_offset).max(0)
-    })
+        .find(|voter| voter.node_id == quorum.leader_id)?;
+    (replica.log_end_offset >= 0).then(|| (leader.log_end_offset - replica.log_end_offset).max(0))
 }
 
 /// Runs `thalweg cluster api-versions`. Brokers that support the same versions are grouped.
@@ -327,7 +377,7 @@ fn print_features(features: &[FeatureLevel], format: OutputFormat) -> Result<(),
     if format == OutputFormat::Json {
         return features
             .iter()
-            .try_for_each(|feature| output::print_json_line(&feature_to_json(feature)));
+            .try_for_each(|feature| print_json(&feature_json(feature)));
     }
 
     let rows: Vec<_> = features.iter().map(feature_row).collect();

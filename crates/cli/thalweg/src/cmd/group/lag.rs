@@ -2,21 +2,23 @@
 
 use crate::cmd::group::messages::explain_group_error;
 use crate::invalid_value::InvalidValue;
+use crate::json::print_json;
+use admin_tools::Count;
+use admin_tools::lag::{Lag, LagReport, LagSeries, TopicLag};
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::shell_command::shell_quote;
 use cli_common::time::{format_millis, parse_duration_millis};
-use client::{Admin, DescribeGroupOptions, GroupDescription, TopicPartition};
-use serde_json::{Value, json};
+use client::{Admin, DescribeGroupOptions};
+use serde::Serialize;
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Number of history rows in text output.
 const HISTORY_ROW_COUNT: i64 = 24;
 /// Width of the longest bar in characters.
 const MAX_BAR_WIDTH: f64 = 40.0;
-/// The history's sampling interval if the report does not specify one.
-const DEFAULT_STEP_MS: i64 = 60_000;
 
 #[derive(Args)]
 pub(crate) struct LagArgs {
@@ -40,49 +42,21 @@ fn parse_since(text: &str) -> Result<i64, InvalidValue> {
         })
 }
 
-/// Parses the coordinator's lag report in a group description. Returns `None` if the coordinator does not track lag, as
-/// in Apache Kafka.
-pub(super) fn parse_lag_report(group: &GroupDescription) -> Result<Option<Value>, Failure> {
-    let Some(json) = &group.lag else {
-        return Ok(None);
-    };
-
-    let unreadable = |reason: &dyn std::fmt::Display| {
-        Failure::msg(format_args!(
-            "the lag report from broker {} cannot be read: {reason}",
-            group.coordinator
-        ))
-    };
-
-    let report: Value = serde_json::from_str(json).map_err(|error| unreadable(&error))?;
-    match report["error"].as_str() {
-        Some(error) => Err(unreadable(&error)),
-        None => Ok(Some(report)),
-    }
+#[derive(Serialize)]
+struct LagJson<'a> {
+    #[serde(flatten)]
+    report: &'a LagReport,
+    group: &'a str,
 }
 
-/// Returns a note for the user if the group's lag report omits topics that the user is not authorized to describe.
-pub(super) fn hidden_topics_note(group: &GroupDescription) -> Result<Option<String>, Failure> {
-    let Some(report) = parse_lag_report(group)? else {
-        return Ok(None);
-    };
-    let Some(count) = report["hidden_topics"].as_u64() else {
-        return Ok(None);
-    };
-
-    Ok(Some(format!(
-        "{count} more topics of group {} are hidden: you need Describe permission on them",
-        group.id
-    )))
-}
-
-/// Returns the topic and partition of an entry in the coordinator's JSON lag report.
-pub(super) fn topic_partition(entry: &Value) -> TopicPartition {
-    let topic = entry["topic"].as_str().unwrap_or_default();
-    let partition = entry["partition"]
-        .as_i64()
-        .and_then(|partition| i32::try_from(partition).ok());
-    (topic.to_owned(), partition.unwrap_or(-1))
+/// Returns a note for the user if a group's lag report omits topics that the user is not authorized to describe.
+pub(super) fn hidden_topics_note(group: &str, report: &LagReport) -> Option<String> {
+    let count = report.hidden_topics;
+    (count > 0).then(|| {
+        format!(
+            "{count} more topics of group {group} are hidden: you need Describe permission on them"
+        )
+    })
 }
 
 /// Prints a group's lag and its history. Fails if the coordinator keeps no history.
@@ -99,7 +73,7 @@ pub(super) async fn run(
     let group = admin.describe_group_with(&args.group, &extras).await;
     let group = group.map_err(|error| explain_group_error(&args.group, error))?;
 
-    let Some(mut report) = parse_lag_report(&group)? else {
+    let Some(mut report) = LagReport::of_coordinator(&group)? else {
         return Err(Failure::msg(format_args!(
             "the group coordinator (broker {}) keeps no lag history; Apache Kafka brokers do not have this feature. \
              Use `thalweg group describe {}` for the current lag",
@@ -112,19 +86,21 @@ pub(super) async fn run(
     }
 
     if format == OutputFormat::Json {
-        report["group"] = json!(group.id);
-        return output::print_json_line(&report);
+        return print_json(&LagJson {
+            report: &report,
+            group: &group.id,
+        });
     }
     print_report(&group.id, &report, args.since)
 }
 
 /// Prints the summary, the current lag of each topic, and the history of the last `since_ms` as text.
-fn print_report(group: &str, report: &Value, since_ms: i64) -> Result<(), Failure> {
+fn print_report(group: &str, report: &LagReport, since_ms: i64) -> Result<(), Failure> {
     for line in summary_lines(group, report) {
         output::print_line(line)?;
     }
 
-    let rows = topic_rows(report);
+    let rows: Vec<_> = report.topics.iter().map(topic_row).collect();
     if !rows.is_empty() {
         output::print_line("")?;
         output::print_table(
@@ -141,38 +117,36 @@ fn print_report(group: &str, report: &Value, since_ms: i64) -> Result<(), Failur
     output::print_table(&["SINCE", "RECORDS", "SECONDS", ""], &rows)
 }
 
-fn filter_by_topic(report: &mut Value, topic: &str) {
-    for section in ["partitions", "history"] {
-        if let Some(entries) = report[section].as_array_mut() {
-            entries.retain(|entry| entry["topic"] == topic);
-        }
-    }
+fn filter_by_topic(report: &mut LagReport, topic: &str) {
+    report.topics.retain(|entry| entry.topic == topic);
+    report.partitions.retain(|entry| entry.topic == topic);
+    report
+        .history
+        .retain(|series| series.topic.as_deref() == Some(topic));
 }
 
 /// Formats the summary lines for a group.
-fn summary_lines(group: &str, report: &Value) -> Vec<String> {
-    let at_most = if report["is_upper_bound"] == true {
-        "at most "
-    } else {
-        ""
-    };
-    let trend = report["trend"]["text"].as_str().unwrap_or_default();
+fn summary_lines(group: &str, report: &LagReport) -> Vec<String> {
+    let trend = report
+        .trend
+        .as_ref()
+        .map_or("has no trend yet", |trend| &trend.text);
     let mut lines = vec![format!(
-        "group {}: {at_most}{}; the group {trend}",
+        "group {}: {}; the group {trend}",
         output::sanitize_for_terminal(group),
-        format_lag(report)
+        format_lag(report.count(), &report.total)
     )];
 
-    let most_lagging = &report["most_lagging"];
-    if let Some(topic) = most_lagging["topic"].as_str() {
-        let owner = match most_lagging["member"].as_str() {
+    if let Some(entry) = &report.most_lagging {
+        let owner = match &entry.member {
             Some(member) => format!("consumer {member}"),
             None => "unassigned".to_owned(),
         };
         let line = format!(
-            "most lag in partition {topic}-{} ({owner}): {}",
-            most_lagging["partition"],
-            format_lag(most_lagging)
+            "most lag in partition {}-{} ({owner}): {}",
+            entry.topic,
+            entry.partition,
+            format_lag(entry.lag.count(), &entry.lag)
         );
         lines.push(output::sanitize_for_terminal(&line).into_owned());
     }
@@ -180,52 +154,39 @@ fn summary_lines(group: &str, report: &Value) -> Vec<String> {
     lines
 }
 
-/// Formats the lag of a group or a partition in records, and in seconds if there is any.
-fn format_lag(lag: &Value) -> String {
-    let records = lag["records"].as_u64().unwrap_or(0);
-    let count = output::format_thousands(records);
-    match lag["seconds"].as_f64() {
-        Some(seconds) if records > 0 => format!("{count} records behind, time lag {seconds:.1} s"),
-        _ => format!("{count} records behind"),
+/// Formats the lag of a group or a partition as `count` records, and in seconds if there is any.
+fn format_lag(count: Count, lag: &Lag) -> String {
+    let (bound, records) = match count {
+        Count::Unknown => return "no known lag".to_owned(),
+        Count::Exact(records) => ("", records),
+        Count::AtMost(records) => ("at most ", records),
+        Count::AtLeast(records) => ("at least ", records),
+        Count::About(records) => ("about ", records),
+    };
+
+    let behind = format!(
+        "{bound}{} records behind",
+        output::format_thousands(records)
+    );
+    match lag.seconds {
+        Some(seconds) if records > 0 => format!("{behind}, time lag {seconds:.1} s"),
+        _ => behind,
     }
 }
 
-/// The current lag of all partitions of a topic.
-#[derive(Default)]
-struct TopicLag {
-    records: u64,
-    is_upper_bound: bool,
-    /// The highest time lag of a partition.
-    seconds: Option<f64>,
-    lost: u64,
-    in_transactions: u64,
-}
+fn topic_row(TopicLag { topic, lag }: &TopicLag) -> Vec<String> {
+    // The time lag of the partitions that are caught up says nothing about those that are unreachable.
+    let seconds = lag
+        .seconds
+        .filter(|_| lag.unreachable == 0 || lag.has_records());
 
-/// Returns one row per topic with its current lag.
-fn topic_rows(report: &Value) -> Vec<Vec<String>> {
-    let mut lags: BTreeMap<&str, TopicLag> = BTreeMap::new();
-    for partition in report["partitions"].as_array().into_iter().flatten() {
-        let topic = partition["topic"].as_str().unwrap_or_default();
-        let lag = lags.entry(topic).or_default();
-        lag.records += partition["records"].as_u64().unwrap_or(0);
-        lag.is_upper_bound |= partition["is_upper_bound"] == true;
-        lag.seconds = max_seconds(partition["seconds"].as_f64(), lag.seconds);
-        lag.lost += partition["lost"].as_u64().unwrap_or(0);
-        lag.in_transactions += partition["in_transactions"].as_u64().unwrap_or(0);
-    }
-
-    let mut rows = Vec::new();
-    for (topic, lag) in lags {
-        let bound = if lag.is_upper_bound { "<=" } else { "" };
-        rows.push(vec![
-            topic.to_owned(),
-            format!("{bound}{}", output::format_thousands(lag.records)),
-            format_seconds(lag.seconds),
-            format_nonzero(lag.lost),
-            format_nonzero(lag.in_transactions),
-        ]);
-    }
-    rows
+    vec![
+        topic.clone(),
+        lag.count().cell(output::format_thousands),
+        format_seconds(seconds),
+        format_nonzero(lag.lost),
+        format_nonzero(lag.in_transactions.unwrap_or(0)),
+    ]
 }
 
 /// Returns the higher of two time lags, ignoring one that is unknown.
@@ -252,6 +213,8 @@ fn format_seconds(seconds: Option<f64>) -> String {
 struct LagSample {
     records: u64,
     seconds: Option<f64>,
+    /// Whether the lag in some topic was unknown.
+    is_incomplete: bool,
 }
 
 /// The lag history of a group, summed over its topics.
@@ -263,7 +226,7 @@ struct LagHistory {
 }
 
 /// Returns the lag history summed over all topics: one row per time bucket, with the peak lag in that bucket.
-fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
+fn history_rows(report: &LagReport, since_ms: i64) -> Vec<Vec<String>> {
     let peaks = peaks_by_bucket(sum_topic_histories(report), since_ms);
     let highest_records = peaks.values().map(|peak| peak.records).max().unwrap_or(0);
     let full_bar_records = highest_records.max(1) as f64;
@@ -273,9 +236,14 @@ fn history_rows(report: &Value, since_ms: i64) -> Vec<Vec<String>> {
         // Drop the seconds from the time, because the history has a resolution of one minute.
         let minute = format_millis(bucket_start_ms)[.."YYYY-MM-DDTHH:MM".len()].to_owned() + "Z";
         let bar_width = (peak.records as f64 / full_bar_records * MAX_BAR_WIDTH).ceil() as usize;
+        let count = if peak.is_incomplete {
+            Count::AtLeast(peak.records)
+        } else {
+            Count::Exact(peak.records)
+        };
         rows.push(vec![
             minute,
-            output::format_thousands(peak.records),
+            count.cell(output::format_thousands),
             format_seconds(peak.seconds),
             "#".repeat(bar_width),
         ]);
@@ -297,34 +265,46 @@ fn peaks_by_bucket(history: LagHistory, since_ms: i64) -> BTreeMap<i64, LagSampl
         let peak = peaks.entry(bucket_start_ms).or_default();
         peak.records = peak.records.max(sample.records);
         peak.seconds = max_seconds(sample.seconds, peak.seconds);
+        peak.is_incomplete |= sample.is_incomplete;
     }
     peaks
 }
 
 /// Merges the histories of all topics in a lag report. Each sample has their total records and their highest time lag.
-fn sum_topic_histories(report: &Value) -> LagHistory {
+fn sum_topic_histories(report: &LagReport) -> LagHistory {
+    // A partition's series is already part of its topic's total, and would be counted twice.
+    let totals: Vec<&LagSeries> = report
+        .history
+        .iter()
+        .filter(|series| series.partition.is_none())
+        .collect();
+    // The totals of all topics have the same sampling interval.
+    let step_ms = totals.first().map_or(1, |series| series.step_ms.max(1));
+
     let mut samples: BTreeMap<i64, LagSample> = BTreeMap::new();
-    let mut step_ms = DEFAULT_STEP_MS;
-
-    for series in report["history"].as_array().into_iter().flatten() {
-        // A partition's series is already part of its topic's total, and would be counted twice.
-        let is_topic_total = series["partition"].is_null();
-        if !is_topic_total {
-            continue;
-        }
-
-        step_ms = series["step_ms"].as_i64().unwrap_or(step_ms).max(1);
-        let from_ms = series["from_ms"].as_i64().unwrap_or(0);
-        let record_lags = series["records"].as_array().into_iter().flatten();
-        let time_lags = series["seconds"].as_array().into_iter().flatten();
-
-        for (step, (records, seconds)) in (0..).zip(record_lags.zip(time_lags)) {
-            let Some(records) = records.as_u64() else {
+    for series in &totals {
+        for (step, (records, seconds)) in (0..).zip(series.records.iter().zip(&series.seconds)) {
+            let Some(records) = records else {
                 continue;
             };
-            let sample = samples.entry(from_ms + step * step_ms).or_default();
+            let sample = samples.entry(series.from_ms + step * step_ms).or_default();
             sample.records += records;
-            sample.seconds = max_seconds(seconds.as_f64(), sample.seconds);
+            sample.seconds = max_seconds(*seconds, sample.seconds);
+        }
+    }
+
+    // A series also ends when the group stops consuming its topic, and that leaves nothing unknown.
+    for series in totals {
+        let is_consumed = report
+            .topics
+            .iter()
+            .any(|entry| series.topic.as_ref() == Some(&entry.topic));
+        for (time_ms, sample) in samples.range_mut(series.from_ms..) {
+            let step = usize::try_from((time_ms - series.from_ms) / step_ms).unwrap_or(usize::MAX);
+            sample.is_incomplete |= series
+                .records
+                .get(step)
+                .map_or(is_consumed, Option::is_none);
         }
     }
 
@@ -335,21 +315,37 @@ fn sum_topic_histories(report: &Value) -> LagHistory {
 mod tests {
     use super::*;
 
-    fn sample_lag_report() -> Value {
-        json!({
-            "records": 1_500, "is_upper_bound": false, "seconds": 12.5,
+    fn parse(report: &serde_json::Value) -> LagReport {
+        LagReport::parse(report.to_string().as_bytes(), "Stable").unwrap()
+    }
+
+    fn sample_lag_report() -> LagReport {
+        parse(&json!({
             "trend": {"text": "will catch up in about 12 minutes"},
-            "most_lagging": {"topic": "rides", "partition": 1, "member": "m-1", "records": 1_400, "seconds": 12.5},
             "partitions": [
-                {"topic": "rides", "partition": 0, "records": 100, "seconds": 2.0, "lost": 30, "in_transactions": 0},
-                {"topic": "rides", "partition": 1, "records": 1_400, "seconds": 12.5, "lost": 0, "in_transactions": 0},
+                {"topic": "rides", "partition": 0, "state": "committed", "records": 100, "seconds": 2.0, "lost": 30},
+                {"topic": "rides", "partition": 1, "state": "committed", "member": "m-1", "records": 1_400,
+                 "seconds": 12.5},
             ],
             "history": [
                 {"topic": "a", "partition": null, "from_ms": 0, "step_ms": 60_000, "records": [5, null, 10], "seconds": [1.0, null, 4.0]},
                 {"topic": "b", "partition": null, "from_ms": 60_000, "step_ms": 60_000, "records": [7, 10], "seconds": [2.0, 3.0]},
                 {"topic": "b", "partition": 0, "from_ms": 0, "step_ms": 60_000, "records": [99], "seconds": [9.0]},
             ],
-        })
+        }))
+    }
+
+    #[test]
+    fn unreachable_partition_is_not_counted_as_zero() {
+        let report = parse(&json!({"partitions": [
+            {"topic": "a", "partition": 0, "state": "committed", "records": 0, "seconds": 0.0},
+            {"topic": "a", "partition": 1, "state": "unreachable"},
+            {"topic": "b", "partition": 0, "state": "unreachable"},
+        ]}));
+
+        assert!(summary_lines("g", &report)[0].starts_with("group g: at least 0 records behind"));
+        assert_eq!(topic_row(&report.topics[0])[..3], ["a", ">=0", "-"]);
+        assert_eq!(topic_row(&report.topics[1])[..3], ["b", "-", "-"]);
     }
 
     #[test]
@@ -363,8 +359,8 @@ mod tests {
             ]
         );
         assert_eq!(
-            topic_rows(&sample_lag_report()),
-            [["rides", "1,500", "12.5", "30", "-"]]
+            topic_row(&sample_lag_report().topics[0]),
+            ["rides", "1,500", "12.5", "30", "-"]
         );
     }
 
@@ -378,13 +374,13 @@ mod tests {
         };
         let minutes = [
             ["1970-01-01T00:00Z", "5", "1.0"],
-            ["1970-01-01T00:01Z", "7", "2.0"],
+            ["1970-01-01T00:01Z", ">=7", "2.0"],
             ["1970-01-01T00:02Z", "20", "4.0"],
         ];
         assert_eq!(rows(24 * 60_000), minutes);
         assert_eq!(
             rows(86_400_000),
-            [["1970-01-01T00:00Z", "20", "4.0"]],
+            [["1970-01-01T00:00Z", ">=20", "4.0"]],
             "a row should show the peak lag of its hour"
         );
         assert_eq!(
@@ -392,6 +388,6 @@ mod tests {
             10,
             "a quarter of the longest bar"
         );
-        assert!(history_rows(&json!({}), 1).is_empty());
+        assert!(history_rows(&LagReport::default(), 1).is_empty());
     }
 }

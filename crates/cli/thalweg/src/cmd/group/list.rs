@@ -3,8 +3,11 @@
 //! A broker lists the groups that it coordinates, so it can describe all of them in one request per group type. Thalweg
 //! adds each group's lag to the description. For other brokers, the lag is computed from the committed offsets.
 
-use crate::broker_queries::{BrokerQueries, PartialSum, check_code};
+use crate::broker_queries::{BrokerQueries, check_code};
 use crate::cmd::group::messages::NO_GROUPS_MESSAGE;
+use crate::json::print_json;
+use admin_tools::Count;
+use admin_tools::lag::{Lag, LagReport};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
 use client::{Channel, Error, ListedGroup, TopicPartition};
@@ -19,7 +22,7 @@ use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRe
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::wire::UnknownTags;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -40,8 +43,19 @@ type GroupsByBroker = BTreeMap<i32, Vec<ListedGroup>>;
 struct GroupSummary {
     members: usize,
     /// `None` until the lag has been computed.
-    lag: Option<PartialSum>,
-    /// Whether the coordinator could only estimate the lag from above.
+    lag: Option<Count>,
+}
+
+#[derive(Serialize)]
+struct ListedGroupJson<'a> {
+    group: &'a str,
+    #[serde(rename = "type")]
+    group_type: &'a str,
+    protocol: &'a str,
+    state: &'a str,
+    members: Option<usize>,
+    /// Null unless the lag in every partition is known.
+    lag: Option<u64>,
     is_upper_bound: bool,
 }
 
@@ -104,23 +118,23 @@ fn print_groups<'g>(
         let summary = summaries.get(&group.id);
         let members = summary.map(|summary| summary.members);
         let lag = summary.and_then(|summary| summary.lag).unwrap_or_default();
-        let is_upper_bound = summary.is_some_and(|summary| summary.is_upper_bound);
 
         match format {
-            OutputFormat::Json => output::print_json_line(&json!({
-                "group": group.id, "type": group.group_type, "protocol": group.protocol_type, "state": group.state,
-                "members": members, "lag": lag.complete(), "is_upper_bound": is_upper_bound,
-            }))?,
+            OutputFormat::Json => print_json(&ListedGroupJson {
+                group: &group.id,
+                group_type: &group.group_type,
+                protocol: &group.protocol_type,
+                state: &group.state,
+                members,
+                lag: lag.complete(),
+                is_upper_bound: matches!(lag, Count::AtMost(_)),
+            })?,
             OutputFormat::Text => rows.push(vec![
                 group.id.clone(),
                 dash_if_empty(&group.group_type),
                 dash_if_empty(&group.state),
                 members.map_or("-".to_owned(), |members| members.to_string()),
-                if is_upper_bound {
-                    format_upper_bound(lag)
-                } else {
-                    lag.format(format_thousands)
-                },
+                lag.cell(format_thousands),
             ]),
         }
     }
@@ -136,14 +150,6 @@ fn dash_if_empty(text: &str) -> String {
         "-".to_owned()
     } else {
         text.to_owned()
-    }
-}
-
-/// Formats a lag that was estimated from above. If a part of it is unknown, the rest is not a bound.
-fn format_upper_bound(lag: PartialSum) -> String {
-    match lag.complete() {
-        Some(lag) => format!("<={}", format_thousands(lag)),
-        None => "-".to_owned(),
     }
 }
 
@@ -238,7 +244,8 @@ macro_rules! define_describe {
             let mut summaries = Vec::new();
             for group in frame.decode()?.groups {
                 if queries.is_ok("members and lags", &group.group_id, group.error_code) {
-                    let summary = summarize(group.members.len(), &group.unknown_tags);
+                    let summary =
+                        summarize(group.members.len(), &group.group_state, &group.unknown_tags);
                     summaries.push((group.group_id.into_owned(), summary));
                 }
             }
@@ -261,23 +268,13 @@ define_describe!(
 );
 
 /// Reads the totals of the coordinator's lag report, if there is a valid one.
-fn summarize(members: usize, tags: &UnknownTags) -> GroupSummary {
-    let report: Value = tags
+fn summarize(members: usize, state: &str, tags: &UnknownTags) -> GroupSummary {
+    let report = tags
         .get(GROUP_LAG)
-        .and_then(|json| serde_json::from_slice(json).ok())
-        .unwrap_or_default();
-    let unreachable_count = report["unreachable"].as_u64().unwrap_or(0);
-    let hidden_topic_count = report["hidden_topics"].as_u64().unwrap_or(0);
-    let has_unknown = unreachable_count > 0 || hidden_topic_count > 0;
-
-    let lag = report["records"].as_u64().map(|records| PartialSum {
-        known: Some(records),
-        has_unknown,
-    });
+        .and_then(|json| LagReport::parse(json, state).ok());
     GroupSummary {
         members,
-        lag,
-        is_upper_bound: report["is_upper_bound"] == true,
+        lag: report.map(|report| report.count()),
     }
 }
 
@@ -326,7 +323,7 @@ async fn compute_missing_lags(
 async fn consumer_lags(
     queries: &BrokerQueries<'_>,
     groups_by_broker: &BTreeMap<i32, Vec<&str>>,
-) -> Vec<(String, PartialSum)> {
+) -> Vec<(String, Count)> {
     let query = async |broker: i32, channel: &Channel| {
         committed_offsets(queries, channel, &groups_by_broker[&broker]).await
     };
@@ -343,11 +340,14 @@ async fn consumer_lags(
 
     let mut lags = Vec::new();
     for (group, offsets) in offsets_by_group {
-        let partition_lags = offsets.iter().map(|(topic_partition, committed)| {
-            let (start, end) = ranges.get(topic_partition)?;
-            Some(admin_tools::offset_lag(*committed, *start, *end))
-        });
-        lags.push((group, PartialSum::of(partition_lags)));
+        let partition_lags =
+            offsets.iter().map(
+                |(topic_partition, committed)| match ranges.get(topic_partition) {
+                    Some((start, end)) => Lag::from_offsets(Some(*committed), *start, *end),
+                    None => Lag::UNREACHABLE,
+                },
+            );
+        lags.push((group, partition_lags.sum::<Lag>().count()));
     }
     lags
 }
@@ -400,7 +400,7 @@ async fn share_lags(
     queries: &BrokerQueries<'_>,
     channel: &Channel,
     groups: &[&str],
-) -> Result<Vec<(String, PartialSum)>, Error> {
+) -> Result<Vec<(String, Count)>, Error> {
     let groups = groups
         .iter()
         .map(|id| DescribeShareGroupOffsetsRequestGroup {
@@ -428,7 +428,7 @@ async fn share_lags(
             let is_known = partition.error_code == 0 && partition.lag >= 0;
             is_known.then_some(partition.lag)
         });
-        lags.push((group.group_id.to_string(), PartialSum::of(partition_lags)));
+        lags.push((group.group_id.to_string(), Count::sum(partition_lags)));
     }
     Ok(lags)
 }

@@ -106,7 +106,10 @@ struct MoveRoute<'a> {
 fn moves_by_route(rebalance: &Value) -> Vec<(MoveRoute<'_>, Vec<i32>)> {
     let mut moves: Vec<(MoveRoute<'_>, Vec<i32>)> = Vec::new();
     for entry in rebalance["moves"].as_array().into_iter().flatten() {
-        let (_, partition) = super::lag::topic_partition(entry);
+        let partition = entry["partition"].as_i64();
+        let partition = partition
+            .and_then(|partition| i32::try_from(partition).ok())
+            .unwrap_or(-1);
         let route = MoveRoute {
             topic: entry["topic"].as_str().unwrap_or_default(),
             from: entry["from"].as_str().unwrap_or("nobody"),

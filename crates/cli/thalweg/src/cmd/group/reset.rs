@@ -4,15 +4,17 @@ use super::lag;
 use crate::cmd::group::messages::explain_group_error;
 use crate::cmd::topic::select_partitions;
 use crate::invalid_value::InvalidValue;
+use crate::json::print_json;
 use crate::names;
 use crate::position::{OffsetPosition, parse_position};
-use admin_tools::offset_reset::{self, GroupKind, OffsetResetTarget, PartitionOffsets};
+use admin_tools::lag::{LagReport, describe_group};
+use admin_tools::offset_reset::{self, GroupKind, OffsetResetTarget};
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure};
 use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
-use client::{Admin, DescribeGroupOptions, Isolation, TopicPartition};
-use serde_json::json;
+use client::{Admin, TopicPartition};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{CollectMap, ErrorCode};
 
@@ -154,6 +156,15 @@ struct PartitionOffsetReset {
     clamped_from: Option<i64>,
 }
 
+#[derive(Serialize)]
+struct ResetJson<'a> {
+    topic: &'a str,
+    partition: i32,
+    from: Option<i64>,
+    to: i64,
+    executed: bool,
+}
+
 /// Prints the new offset of each selected partition. With `--execute`, stores the offsets first.
 pub(super) async fn run(
     admin: &Admin,
@@ -172,11 +183,10 @@ pub(super) async fn run(
         )));
     }
 
-    let mut resets = Vec::new();
-    for topic_partition in selected {
-        let old_offset = committed.get(&topic_partition).copied();
-        resets.push(plan_partition_reset(admin, &reset.to, topic_partition, old_offset).await?);
-    }
+    let resets = match reset.to.to {
+        Some(position) => plan_resets_to_position(admin, position, selected, &committed).await?,
+        None => plan_resets(admin, &reset.to.to_target(), &selected, &committed).await?,
+    };
 
     if reset.execute {
         let new_offsets = resets
@@ -194,11 +204,7 @@ pub(super) async fn run(
 /// Fails unless the group is empty or does not exist. Prints a note if some of its topics are hidden from the user.
 async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> {
     // The lag report is requested only because it shows whether topics are hidden from the user.
-    let extras = DescribeGroupOptions {
-        rebalance_history: false,
-        lag: Some(String::new()),
-    };
-    let description = match admin.describe_group_with(group, &extras).await {
+    let description = match describe_group(admin, group).await {
         Ok(description) => description,
         // It is not an error if the group does not exist yet. When the group is first used, it starts at the offsets
         // set by this command.
@@ -214,7 +220,8 @@ async fn require_empty_group(admin: &Admin, group: &str) -> Result<(), Failure> 
         )));
     }
 
-    if let Some(note) = lag::hidden_topics_note(&description)? {
+    let report = LagReport::of_coordinator(&description)?.unwrap_or_default();
+    if let Some(note) = lag::hidden_topics_note(group, &report) {
         eprintln!("thalweg: {}", output::sanitize_for_terminal(&note));
     }
     Ok(())
@@ -246,57 +253,54 @@ pub(crate) async fn resolve_partitions(
     Ok(selected)
 }
 
-/// Resolves the target to an offset within the log of one partition.
-async fn plan_partition_reset(
+async fn plan_resets_to_position(
     admin: &Admin,
-    options: &ResetTarget,
-    topic_partition: TopicPartition,
-    old_offset: Option<i64>,
-) -> Result<PartitionOffsetReset, Failure> {
-    let client = admin.client();
-    let (topic, partition) = &topic_partition;
-
-    if let Some(position) = options.to {
+    position: OffsetPosition,
+    partitions: BTreeSet<TopicPartition>,
+    committed: &BTreeMap<TopicPartition, i64>,
+) -> Result<Vec<PartitionOffsetReset>, Failure> {
+    let mut resets = Vec::new();
+    for topic_partition in partitions {
+        let (topic, partition) = &topic_partition;
         // `OffsetPosition::offset` clamps the offset and prints its own warning.
-        let new_offset = position.offset(client, topic, *partition).await?;
-        return Ok(PartitionOffsetReset {
+        let new_offset = position.offset(admin.client(), topic, *partition).await?;
+        resets.push(PartitionOffsetReset {
+            old_offset: committed.get(&topic_partition).copied(),
             topic_partition,
-            old_offset,
             new_offset,
             clamped_from: None,
         });
     }
+    Ok(resets)
+}
 
-    let isolation = Isolation::ReadUncommitted;
-    let (start, end) = client.offset_range(topic, *partition, isolation).await?;
-    let mut offsets = PartitionOffsets {
-        start,
-        end,
-        committed: old_offset,
-        target_offset: None,
-    };
+/// Resolves `target` to an offset within the log of each partition.
+async fn plan_resets(
+    admin: &Admin,
+    target: &OffsetResetTarget,
+    partitions: &BTreeSet<TopicPartition>,
+    committed: &BTreeMap<TopicPartition, i64>,
+) -> Result<Vec<PartitionOffsetReset>, Failure> {
+    let mut resets = Vec::new();
+    for (topic_partition, offsets) in
+        offset_reset::look_up_offsets(admin, partitions, committed, target).await?
+    {
+        let Some(requested) = target.requested_offset(&offsets) else {
+            let (topic, partition) = topic_partition;
+            return Err(Failure::msg(format_args!(
+                "cannot shift the offset: nothing is committed for {topic}-{partition}"
+            )));
+        };
 
-    let target = options.to_target();
-    if let OffsetResetTarget::Time(time_ms) = target {
-        let (offset, _) = client
-            .list_offset(topic, *partition, time_ms, isolation)
-            .await?;
-        offsets.target_offset = Some(offset);
+        let new_offset = offsets.clamp_to_log(requested);
+        resets.push(PartitionOffsetReset {
+            topic_partition,
+            old_offset: offsets.committed,
+            new_offset,
+            clamped_from: (new_offset != requested).then_some(requested),
+        });
     }
-
-    let Some(requested) = target.requested_offset(&offsets) else {
-        return Err(Failure::msg(format_args!(
-            "cannot shift the offset: nothing is committed for {topic}-{partition}"
-        )));
-    };
-    let new_offset = offsets.clamp_to_log(requested);
-
-    Ok(PartitionOffsetReset {
-        topic_partition,
-        old_offset,
-        new_offset,
-        clamped_from: (new_offset != requested).then_some(requested),
-    })
+    Ok(resets)
 }
 
 fn print_offset_resets(
@@ -307,10 +311,13 @@ fn print_offset_resets(
     if format == OutputFormat::Json {
         for reset in resets {
             let (topic, partition) = &reset.topic_partition;
-            output::print_json_line(&json!({
-                "topic": topic, "partition": partition, "from": reset.old_offset, "to": reset.new_offset,
-                "executed": executed,
-            }))?;
+            print_json(&ResetJson {
+                topic,
+                partition: *partition,
+                from: reset.old_offset,
+                to: reset.new_offset,
+                executed,
+            })?;
         }
         return Ok(());
     }

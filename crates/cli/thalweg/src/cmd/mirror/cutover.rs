@@ -1,12 +1,12 @@
 //! `thalweg mirror promote` and `thalweg mirror failover`. The brokers do the work, so either can be run again.
 
 use super::removal::Mode;
+use super::report::mirror_to_json;
 use super::report::{
     NO_COORDINATOR, find_mirror, format_offset, print_field, print_partition_messages, print_times,
     wait_for_progress,
 };
 use super::selection::{Selection, Stage};
-use admin_tools::mirror_to_json;
 use clap::ValueEnum;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_count, format_thousands};

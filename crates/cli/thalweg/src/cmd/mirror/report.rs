@@ -1,6 +1,7 @@
 //! Shows the state of mirrors.
 
-use admin_tools::mirror_to_json;
+use crate::json::to_json;
+use admin_tools::{MirrorReport, MirrorTotals};
 use cli_common::options::OutputFormat;
 use cli_common::output::{
     self, Failure, format_count, format_ranges, format_thousands, sanitize_for_terminal,
@@ -11,7 +12,7 @@ use client::Admin;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
 };
-use protocol::mirror::{CutoverKind, MirrorLag, MirrorPartitionState, MirrorState, SCHEMAS_TOPIC};
+use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, SCHEMAS_TOPIC};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -59,6 +60,10 @@ pub(super) async fn wait_for_progress(
     Err(Failure::msg(format!("mirror {name} was deleted")))
 }
 
+pub(super) fn mirror_to_json(mirror: &DescribedMirror<'_>) -> serde_json::Value {
+    to_json(&MirrorReport::new(mirror))
+}
+
 pub(super) fn print_list(
     mirrors: &[DescribedMirror<'_>],
     format: OutputFormat,
@@ -95,20 +100,21 @@ fn mirror_row(mirror: &DescribedMirror<'_>) -> Vec<String> {
         return row;
     };
 
-    let problems = progress.problems.len() + progress.lag().failed_partitions;
+    let totals = MirrorTotals::of_mirror(progress);
+    let problems = progress.problems.len() + totals.failed_partitions;
     row.push(progress.current_topics().count().to_string());
-    row.extend(lag_cells(progress.lag()));
+    row.extend(lag_cells(totals));
     row.push(problems.to_string());
     row
 }
 
-fn lag_cells(lag: MirrorLag) -> [String; 2] {
+fn lag_cells(totals: MirrorTotals) -> [String; 2] {
     [
-        format_thousands(lag.records),
-        if lag.time_ms == 0 {
+        totals.count().cell(format_thousands),
+        if totals.time_lag_ms == 0 {
             "0".to_owned()
         } else {
-            format_age(lag.time_ms)
+            format_age(totals.time_lag_ms)
         },
     ]
 }
@@ -288,7 +294,7 @@ fn partition_row((topic, partition): (&str, &MirroredPartition<'_>)) -> Vec<Stri
         format_offset(partition.source_end_offset),
         format_offset(partition.mirrored_end_offset),
     ];
-    row.extend(lag_cells(MirrorLag::of([partition])));
+    row.extend(lag_cells(MirrorTotals::of([partition])));
     row
 }
 
@@ -298,7 +304,7 @@ fn topic_row(topic: &MirroredTopic<'_>) -> Vec<String> {
         topic.partitions.len().to_string(),
         topic_state(topic),
     ];
-    row.extend(lag_cells(MirrorLag::of(&topic.partitions)));
+    row.extend(lag_cells(MirrorTotals::of(&topic.partitions)));
     row
 }
 

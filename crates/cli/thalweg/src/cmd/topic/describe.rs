@@ -1,7 +1,10 @@
 //! `thalweg topic describe`.
 
+mod json;
+
 use crate::cmd::topic::selection::{NO_TOPICS_HINT, resolve_topics};
 use crate::invalid_value::InvalidValue;
+use crate::json::print_json;
 use admin_tools::remote_segments::remote_partition_sizes;
 use clap::Args;
 use cli_common::options::OutputFormat;
@@ -14,7 +17,6 @@ use client::{
 };
 use protocol::mirror::MIRROR_NAME_CONFIG;
 use schema_formats::registry::{RegistryState, SchemaVersion, VersionSelector};
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::ErrorCode;
@@ -307,9 +309,7 @@ pub(super) async fn run(
     for (index, topic) in topics.iter().enumerate() {
         let details = collect_details(admin, topic, prices, &mut stats).await?;
         match format {
-            OutputFormat::Json => {
-                output::print_json_line(&topic_to_json(topic, &details, &stats, &schemas))?
-            }
+            OutputFormat::Json => print_json(&json::topic_json(topic, &details, &stats, &schemas))?,
             OutputFormat::Text => {
                 if index > 0 {
                     output::print_line("")?;
@@ -403,53 +403,6 @@ fn latest_schemas<'s>(
         }
     }
     schemas
-}
-
-fn schema_version_json(version: &SchemaVersion) -> Value {
-    json!({"subject": version.subject, "version": version.version, "id": version.id, "type": version.kind.name()})
-}
-
-fn topic_to_json<'t>(
-    topic: &'t TopicMetadata,
-    details: &TopicDetails,
-    stats: &TopicStatistics<'t>,
-    registry: &RegistryState,
-) -> Value {
-    let configs: Option<BTreeMap<String, String>> =
-        details.overrides.clone().map(BTreeMap::from_iter);
-    let partitions: Vec<Value> = topic
-        .partitions
-        .iter()
-        .map(|partition| partition_to_json(&topic.name, partition, stats))
-        .collect();
-
-    let mut schemas = serde_json::Map::new();
-    for (purpose, version) in latest_schemas(registry, &topic.name) {
-        schemas.insert(purpose.to_owned(), schema_version_json(version));
-    }
-
-    json!({
-        "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal, "configs": configs,
-        "partitions": partitions, "mirror": details.mirror, "local_bytes": details.local_bytes,
-        "monthly_cost": {"tiered_storage": details.remote_cost, "disks": details.disk_cost},
-        "schemas": schemas,
-    })
-}
-
-fn partition_to_json<'t>(
-    topic: &'t str,
-    partition: &PartitionMetadata,
-    stats: &TopicStatistics<'t>,
-) -> Value {
-    let partition_stats = stats.partition_stats(topic, partition);
-    json!({
-        "partition": partition.partition, "leader": partition.leader, "leader_epoch": partition.leader_epoch,
-        "replicas": partition.replicas, "isr": partition.isr, "offline": partition.offline,
-        "start": partition_stats.start, "end": partition_stats.end, "bytes": partition_stats.bytes,
-        "records_per_second": partition_stats.records_per_second(),
-        "remote_bytes": stats.remote.get(&(topic, partition.partition)),
-        "not_compacted": stats.uncleanable_brokers(topic, partition.partition),
-    })
 }
 
 /// Prints the lines that precede the partition table: the topic's identity, its totals and its configs.
@@ -598,7 +551,11 @@ fn format_summary_line(partitions: &[PartitionStatistics]) -> String {
         records_per_second += partition.records_per_second().unwrap_or(0.0);
     }
 
-    let offsets = format_thousands(records.unsigned_abs());
+    let is_incomplete = partitions
+        .iter()
+        .any(|partition| partition.record_count().is_none());
+    let bound = if is_incomplete { "at least " } else { "" };
+    let offsets = format!("{bound}{}", format_thousands(records.unsigned_abs()));
     if partitions.iter().all(|partition| partition.bytes.is_none()) {
         return format!("{offsets} offsets; {records_per_second:.1} records/s in the last minute");
     }
@@ -663,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_summary_ignores_partitions_with_unknown_statistics() {
+    fn topic_summary_with_an_unknown_partition_is_a_lower_bound() {
         let known = PartitionStatistics {
             start: Some(100),
             end: Some(1_300),
@@ -673,7 +630,7 @@ mod tests {
         let totals = format_summary_line(&[known, PartitionStatistics::default(), known]);
         assert_eq!(
             totals,
-            "2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute"
+            "at least 2,400 offsets, 234.4 KiB; 20.0 records/s, about 2.0 KiB/s in the last minute"
         );
         assert_eq!(
             format_summary_line(&[]),

@@ -1,18 +1,27 @@
 //! `thalweg topic list`.
 
-use crate::broker_queries::{BrokerQueries, PartialSum, check_code};
+use crate::broker_queries::{BrokerQueries, check_code};
+use crate::json::print_json;
+use admin_tools::Count;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
 use client::{Channel, Error, TopicMetadata, TopicPartition};
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
-use serde_json::json;
+use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The totals of a topic's partitions.
-struct TopicSummary {
+#[derive(Serialize)]
+struct TopicSummary<'a> {
+    topic: &'a str,
+    id: String,
+    internal: bool,
+    partitions: usize,
     replication_factor: usize,
-    records: PartialSum,
-    bytes: PartialSum,
+    #[serde(serialize_with = "null_unless_complete")]
+    records: Count,
+    #[serde(serialize_with = "null_unless_complete")]
+    bytes: Count,
     offline_partitions: usize,
     under_replicated_partitions: usize,
 }
@@ -39,14 +48,8 @@ pub(super) async fn print_topics(
     for topic in topics {
         let summary = summarize(topic, &ranges, &sizes);
         match format {
-            OutputFormat::Json => output::print_json_line(&json!({
-                "topic": topic.name, "id": topic.id.to_string(), "internal": topic.internal,
-                "partitions": topic.partitions.len(), "replication_factor": summary.replication_factor,
-                "records": summary.records.complete(), "bytes": summary.bytes.complete(),
-                "offline_partitions": summary.offline_partitions,
-                "under_replicated_partitions": summary.under_replicated_partitions,
-            }))?,
-            OutputFormat::Text => rows.push(topic_row(topic, &summary)),
+            OutputFormat::Json => print_json(&summary)?,
+            OutputFormat::Text => rows.push(topic_row(&summary)),
         }
     }
 
@@ -67,13 +70,17 @@ pub(super) async fn print_topics(
     Ok(())
 }
 
-fn topic_row(topic: &TopicMetadata, summary: &TopicSummary) -> Vec<String> {
+fn null_unless_complete<S: Serializer>(count: &Count, serializer: S) -> Result<S::Ok, S::Error> {
+    count.complete().serialize(serializer)
+}
+
+fn topic_row(summary: &TopicSummary<'_>) -> Vec<String> {
     vec![
-        topic.name.clone(),
-        topic.partitions.len().to_string(),
+        summary.topic.to_owned(),
+        summary.partitions.to_string(),
         summary.replication_factor.to_string(),
-        summary.records.format(format_thousands),
-        summary.bytes.format(format_bytes),
+        summary.records.cell(format_thousands),
+        summary.bytes.cell(format_bytes),
         format_status(
             summary.offline_partitions,
             summary.under_replicated_partitions,
@@ -82,11 +89,11 @@ fn topic_row(topic: &TopicMetadata, summary: &TopicSummary) -> Vec<String> {
 }
 
 /// Adds up a topic's partitions. `ranges` holds their log start and end offsets, and `sizes` their sizes in bytes.
-fn summarize(
-    topic: &TopicMetadata,
+fn summarize<'a>(
+    topic: &'a TopicMetadata,
     ranges: &BTreeMap<TopicPartition, (i64, i64)>,
     sizes: &BTreeMap<TopicPartition, i64>,
-) -> TopicSummary {
+) -> TopicSummary<'a> {
     let mut record_counts = Vec::new();
     let mut byte_counts = Vec::new();
     let mut offline_partitions = 0;
@@ -104,9 +111,13 @@ fn summarize(
     }
 
     TopicSummary {
+        topic: &topic.name,
+        id: topic.id.to_string(),
+        internal: topic.internal,
+        partitions: topic.partitions.len(),
         replication_factor: admin_tools::replication_factor(topic),
-        records: PartialSum::of(record_counts.into_iter()),
-        bytes: PartialSum::of(byte_counts.into_iter()),
+        records: Count::sum(record_counts),
+        bytes: Count::sum(byte_counts),
         offline_partitions,
         under_replicated_partitions,
     }

@@ -2,11 +2,12 @@
 
 use crate::cmd::topic::selection::{resolve_topics, select_partitions};
 use crate::invalid_value::InvalidValue;
+use crate::json::print_json;
 use crate::position::{OffsetPosition, parse_position};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{Admin, Client, Isolation, Start};
-use serde_json::json;
+use serde::Serialize;
 
 /// Special ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
@@ -17,6 +18,21 @@ pub(crate) enum OffsetSpec {
     Position(OffsetPosition),
     /// The record with the largest timestamp.
     MaxTimestamp,
+}
+
+#[derive(Serialize)]
+struct PartitionOffsets<'a> {
+    topic: &'a str,
+    partition: i32,
+    #[serde(flatten)]
+    offsets: Offsets,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Offsets {
+    At { offset: i64 },
+    Range { start: i64, end: i64 },
 }
 
 /// Parses the value of `--at`: a position in the partition, or one of the special timestamps that `kafka-get-offsets`
@@ -51,20 +67,24 @@ pub(super) async fn run(
         let name = &topic.name;
         for partition in select_partitions(&topic, partitions)? {
             let mut row = vec![name.clone(), partition.to_string()];
-            let value = if let Some(spec) = at {
+            let offsets = if let Some(spec) = at {
                 let offset = look_up_offset(client, name, partition, spec).await?;
                 row.push(offset.to_string());
-                json!({"topic": name, "partition": partition, "offset": offset})
+                Offsets::At { offset }
             } else {
                 let (start, end) = client
                     .offset_range(name, partition, Isolation::ReadUncommitted)
                     .await?;
                 row.extend([start.to_string(), end.to_string()]);
-                json!({"topic": name, "partition": partition, "start": start, "end": end})
+                Offsets::Range { start, end }
             };
 
             match format {
-                OutputFormat::Json => output::print_json_line(&value)?,
+                OutputFormat::Json => print_json(&PartitionOffsets {
+                    topic: name,
+                    partition,
+                    offsets,
+                })?,
                 OutputFormat::Text => rows.push(row),
             }
         }
