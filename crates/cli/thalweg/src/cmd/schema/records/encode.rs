@@ -14,7 +14,7 @@ use cli_common::options::ConnectionArgs;
 use cli_common::output::Failure;
 use client::Client;
 use record_filter::json;
-use schema_formats::registry::VersionSelector;
+use schema_formats::registry::{VersionSelector, WriteRule};
 use schema_formats::{Schema, SchemaType, ValidationError, wire_format};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -85,6 +85,11 @@ pub(crate) enum EncodeError {
         field: &'static str,
         id: i32,
         subject: String,
+    },
+    #[error("cannot encode the {field}: {rule}")]
+    WriteRule {
+        field: &'static str,
+        rule: WriteRule,
     },
     #[error(transparent)]
     Edited(EditedField),
@@ -518,6 +523,12 @@ impl TopicSchema {
     }
 
     fn mismatch_error(&self, field: Field, reason: ValidationError) -> EncodeError {
+        // The hint to bypass the schema would store an encrypted field in the clear.
+        if let Err(rule) = self.schema.check_writable() {
+            let field = field.name();
+            return EncodeError::WriteRule { field, rule };
+        }
+
         EncodeError::Mismatch {
             field: field.name(),
             kind: self.schema.kind().name(),
