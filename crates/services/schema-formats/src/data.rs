@@ -3,7 +3,7 @@
 use crate::avro::{JsonForm, Value};
 use crate::memory_budget::MemoryBudget;
 use crate::parsing::ValidationError;
-use crate::registry::{DEFAULT_CONTEXT, Guid, RegistryState, SchemaVersion, WriteRule, context_of};
+use crate::registry::{DEFAULT_CONTEXT, Guid, RegistryState, SchemaVersion, context_of};
 use crate::sample_budget::SampleBudget;
 use crate::schema::Schema;
 use crate::wire_format;
@@ -126,12 +126,6 @@ impl Schema {
             Schema::Protobuf(schema) => crate::protobuf::sample(schema, message, budget),
         };
         sample.unwrap_or_default()
-    }
-}
-
-impl From<WriteRule> for ValidationError {
-    fn from(rule: WriteRule) -> ValidationError {
-        ValidationError(rule.to_string())
     }
 }
 

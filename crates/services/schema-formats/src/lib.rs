@@ -19,8 +19,10 @@ mod sample_budget;
 mod schema;
 mod text;
 pub mod wire_format;
+mod write_rule;
 
 pub use id_validation::{SchemaIdValidator, schema_id_validator};
 pub use incompatibility::{Incompatibility, ReaderWriterLabels};
 pub use parsing::{ReferencedSchema, ValidationError};
 pub use schema::{Schema, SchemaType};
+pub use write_rule::WriteRule;

@@ -11,7 +11,7 @@ mod sample;
 mod well_known;
 
 use crate::parsing::{ReferencedSchema, ValidationError};
-use crate::registry::WriteRule;
+use crate::write_rule::WriteRule;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 pub(crate) use compatibility::find_incompatibilities;

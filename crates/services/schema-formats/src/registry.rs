@@ -46,7 +46,7 @@ pub use new_schema::NewSchema;
 pub use record::{ChangePlan, Record, is_lost_write};
 pub use reference::Reference;
 pub use register::CanonicalSchema;
-pub use rules::{RuleSet, WriteRule};
+pub use rules::RuleSet;
 pub use state::RegistryState;
 pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, is_context, qualify, topic_of};
 pub use version::{SchemaVersion, VersionSelector};

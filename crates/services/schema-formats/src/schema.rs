@@ -2,7 +2,7 @@
 
 use crate::incompatibility::{Incompatibility, ReaderWriterLabels};
 use crate::parsing::{ReferencedSchema, ValidationError};
-use crate::registry::{RuleSet, WriteRule};
+use crate::write_rule::WriteRule;
 use crate::{avro, json, protobuf};
 
 /// The format of a schema.
@@ -66,11 +66,7 @@ impl Schema {
         })
     }
 
-    /// Adds the rules that the schema is registered with, for [`Schema::check_writable`].
-    #[must_use]
-    pub fn with_rules(mut self, rules: Option<&RuleSet>) -> Schema {
-        let write_rule = rules.and_then(RuleSet::write_rule);
-
+    pub(crate) fn with_write_rule(mut self, write_rule: Option<WriteRule>) -> Schema {
         match &mut self {
             Schema::Avro(schema) => schema.write_rule = write_rule,
             Schema::Json(schema) => schema.write_rule = write_rule,

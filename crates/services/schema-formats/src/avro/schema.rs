@@ -1,6 +1,6 @@
 //! The parsed form of an Avro schema.
 
-use crate::registry::WriteRule;
+use crate::write_rule::WriteRule;
 use serde_json::{Map, Value as Json};
 
 /// Maximum nesting depth of values. Each level of a recursive type can be encoded in one byte, so without a limit a

@@ -2,7 +2,7 @@
 
 use super::validate::{Unchecked, Validator};
 use crate::parsing::ValidationError;
-use crate::registry::WriteRule;
+use crate::write_rule::WriteRule;
 use serde_json::Value as Json;
 use std::sync::{Arc, OnceLock};
 

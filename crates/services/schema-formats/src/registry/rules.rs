@@ -4,7 +4,9 @@
 //! a rule that applies on write.
 
 use super::RegistryError;
+use crate::schema::Schema;
 use crate::text::write_json;
+use crate::write_rule::WriteRule;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
 
@@ -16,13 +18,6 @@ const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"]
 /// The `ruleSet` of a schema. Attributes that this registry does not know are kept for the clients that do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleSet(Box<Map<String, Json>>);
-
-/// A rule that a serializer must run before it writes a record.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the schema has the write rule {0}, which Thalweg does not run; produce with a serializer that runs rules"
-)]
-pub struct WriteRule(Box<str>);
 
 impl RuleSet {
     /// Reads a rule set as a registry has stored or returned it. Returns `None` if it is empty.
@@ -130,6 +125,14 @@ impl RuleSet {
             rules.extend_from_slice(added);
             self.0.insert(name.clone(), Json::Array(rules));
         }
+    }
+}
+
+impl Schema {
+    /// Adds the rules that the schema is registered with, for [`Schema::check_writable`].
+    #[must_use]
+    pub fn with_rules(self, rules: Option<&RuleSet>) -> Schema {
+        self.with_write_rule(rules.and_then(RuleSet::write_rule))
     }
 }
 
