@@ -11,17 +11,9 @@ pub(super) fn read(mut input: impl Read) -> io::Result<String> {
     Ok(text.replace("\r\n", "\n"))
 }
 
-/// Returns only the tokens and the line breaks of `text`.
 fn without_comments(text: &str) -> String {
-    let mut kept = String::new();
-    let mut end = 0;
-
-    for token in sql_planner::scan_tokens(text) {
-        kept.extend(text[end..token.pos].matches('\n'));
-        kept.push_str(token.text);
-        end = token.pos + token.text.len();
-    }
-    kept
+    let tokens = sql_planner::scan_tokens(text);
+    tokens.map(|token| token.text).collect()
 }
 
 #[cfg(test)]
