@@ -12,6 +12,7 @@ mod dependencies;
 mod plan_change;
 mod query_control;
 mod rebuild;
+mod replacement;
 mod resumption;
 mod topic_deletion;
 

@@ -331,7 +331,7 @@ impl StoredQuery {
     }
 
     /// Returns the layout version that the query was created with. Fails if a later release has added it.
-    fn layout_version(&self) -> Result<LayoutVersion, Error> {
+    pub(crate) fn layout_version(&self) -> Result<LayoutVersion, Error> {
         let Some(number) = self.layout_version else {
             return Ok(LayoutVersion::from_description(&self.layout));
         };

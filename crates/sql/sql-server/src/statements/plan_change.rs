@@ -2,6 +2,7 @@
 
 use super::dependencies;
 use super::query_control::plan_query_control;
+use super::replacement;
 use super::resumption::ApplicationChooser;
 use super::topic_deletion::TopicDeletion;
 use crate::bounded::BoundedResources;
@@ -111,6 +112,7 @@ impl ChangePlanner<'_> {
         let statement = catalog.substitute_variables(statement)?;
         let hidden = self.restrict_catalog(&mut catalog, &statement);
         dependencies::load_materialized_inputs(&mut catalog, self.stored);
+        catalog.set_layout_version(replacement::layout_version(self.stored, &statement)?);
 
         if let Some(model) = UnchangedModel::dropped_by(&catalog, &statement) {
             return self.keep_unchanged_model(catalog, &model);
