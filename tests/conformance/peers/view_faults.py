@@ -103,7 +103,7 @@ def elect_unclean(round_):
     # The last node needs the follower for a quorum.
     cluster.nodes[leader].stop(signal.SIGKILL)
     cluster.nodes[follower].start()
-    cluster.wait_until(lambda: all([has_leaders(topic) for topic in topics]), "the follower leads the topics")
+    cluster.wait_until(lambda: all(map(has_leaders, topics)), "the follower leads the topics")
     cluster.nodes[leader].start()
 
     return f"elected node {follower}, which was out of sync, for {', '.join(topics)}"

@@ -79,7 +79,7 @@ pub(crate) fn decode_clocks(text: &str, count: usize) -> Vec<i64> {
     clocks
 }
 
-/// Adds a receipt of [`crate::output_check`] to the result of [`encode_clocks`], which is committed with `offset`.
+/// Adds a receipt of the output check to the result of [`encode_clocks`], which is committed with `offset`.
 pub(crate) fn with_receipt(metadata: &str, offset: i64, receipt: &str) -> String {
     let mut bytes = STANDARD
         .decode(metadata)

@@ -3,7 +3,6 @@
 use crate::dead_letters::{DeadLetterOptions, ErrorPolicy};
 use crate::error::Error;
 use crate::memory::{self, MemoryBudget};
-use crate::output_check::SinkWriters;
 use crate::shared_state_dir::SharedStateDir;
 use client::ClientSecurity;
 use client::{ClientOptions, Isolation, Start};
@@ -52,6 +51,17 @@ pub enum StateStorage {
     Disk,
     /// In memory: a restart replays the changelogs in full.
     Memory,
+}
+
+/// Who else writes to an application's sink topics. See [`StreamsOptions::output_check`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkWriters {
+    /// Other transactional producers do, so results that would be written twice cannot be recognized.
+    Several,
+    /// Others may, but none is known. Unknown transactions count as this application's after a restore or a failover.
+    NoneKnown,
+    /// Nobody: the topics were empty when the application was created.
+    None,
 }
 
 /// Application configuration.

@@ -22,6 +22,7 @@ mod partitioning;
 mod permissions;
 mod plain_views;
 mod query_feed;
+mod query_inputs;
 mod query_resources;
 mod query_runner;
 mod query_status;

@@ -16,8 +16,6 @@ mod replacement;
 mod resumption;
 mod topic_deletion;
 
-pub(crate) use dependencies::load_materialized_inputs;
-
 use crate::cutover::TopicOrigins;
 use crate::error::Error;
 use crate::permissions::{Permissions, User};

@@ -3,8 +3,8 @@
 use crate::app_state::{AppState, StateTracker};
 use crate::error::Error;
 use crate::metrics::{MetricCounters, Metrics};
-use crate::output_check::OutputTracker;
 use crate::task_id::TaskId;
+use crate::worker::output_check::OutputTracker;
 use crate::worker::query_channel::RemoteQuery;
 use crate::worker::shared_state::SharedAppState;
 use client::{Client, partition_for_key};

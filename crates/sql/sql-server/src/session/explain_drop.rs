@@ -4,7 +4,7 @@ use super::Session;
 use super::query::Query;
 use crate::dbt::UnchangedModel;
 use crate::error::Error;
-use crate::statements::load_materialized_inputs;
+use crate::query_inputs::load_materialized_inputs;
 use crate::view_history::loss_by_dropping;
 use sql_planner::{Catalog, StatementOutcome, Type, Value};
 

@@ -4,24 +4,12 @@
 
 use crate::error::Error;
 use crate::permissions::Permissions;
+use crate::query_inputs::{can_refer_to, reads};
 use crate::stored_state::{CommandRecord, StoredQuery, StoredState};
 use authorizer::{Operation, Resource};
-use sql_planner::{Catalog, Source};
+use sql_planner::Source;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Adds the inputs of the materialized views in `catalog`, which only their stored queries know.
-pub(crate) fn load_materialized_inputs(catalog: &mut Catalog, stored: &StoredState) {
-    for query in stored.queries.values() {
-        let is_view = catalog.source(&query.into).is_some_and(|into| into.is_view);
-        if !is_view || !query.creates_output(&query.into) {
-            continue;
-        }
-
-        let inputs = query.reads.iter().filter(|name| reads(stored, query, name));
-        catalog.set_materialized_inputs(&query.into, inputs.cloned().collect());
-    }
-}
 
 /// Fails if a new query would write to the topic of a materialized view, which dropping that view deletes.
 pub(super) fn check_topic_is_unowned(stored: &StoredState, into: &Source) -> Result<(), Error> {
@@ -46,19 +34,6 @@ pub(super) fn may_name(permissions: Option<&Permissions>, query: &StoredQuery) -
     author.is_some_and(|author| author.principal == permissions.user.principal)
         || permissions.allows(Operation::Describe, Resource::topic(&query.topic))
         || permissions.is_administrator()
-}
-
-/// Returns whether `query` reads the relation that is declared as `name`.
-fn reads(stored: &StoredState, query: &StoredQuery, name: &str) -> bool {
-    query.reads.iter().any(|input| input == name) && can_refer_to(stored, query, name)
-}
-
-/// In the query of another user, a private name refers to the topic of that name instead of the declaration.
-fn can_refer_to(stored: &StoredState, query: &StoredQuery, name: &str) -> bool {
-    let key = format!("source/{name}");
-
-    let author = query.author.as_ref();
-    author.is_none_or(|author| !stored.is_private_to_another(&key, &author.principal))
 }
 
 /// Returns the tombstones of the queries that created the relations which `records` drop.

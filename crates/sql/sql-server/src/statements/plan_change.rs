@@ -12,6 +12,7 @@ use crate::names::{self, ForeignPrivateNames, Visibility};
 use crate::partitioning::{check_internal_topic_names, choose_partitioning};
 use crate::permissions::Permissions;
 use crate::plain_views::create_plain_view;
+use crate::query_inputs::load_materialized_inputs;
 use crate::query_resources;
 use crate::registry::SchemaRegistrar;
 use crate::routing::Tokens;
@@ -111,7 +112,7 @@ impl ChangePlanner<'_> {
         let mut catalog = self.stored.catalog.with_session_settings(&request.session);
         let statement = catalog.substitute_variables(statement)?;
         let hidden = self.restrict_catalog(&mut catalog, &statement);
-        dependencies::load_materialized_inputs(&mut catalog, self.stored);
+        load_materialized_inputs(&mut catalog, self.stored);
         catalog.set_layout_version(replacement::layout_version(self.stored, &statement)?);
 
         if let Some(model) = UnchangedModel::dropped_by(&catalog, &statement) {

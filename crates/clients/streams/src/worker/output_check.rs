@@ -14,6 +14,7 @@
 
 use crate::error::Error;
 use crate::offset_metadata;
+use crate::options::SinkWriters;
 use crate::worker::shared_state::SharedAppState;
 use client::{
     Admin, Client, ClusterMetadata, CommittedOffset, Consumer, ConsumerOptions, Delivery,
@@ -43,18 +44,6 @@ const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 const NEW_TOPIC_BACKOFF: Duration = Duration::from_millis(100);
 
 type CommittedOffsets = BTreeMap<TopicPartition, CommittedOffset>;
-
-/// Who else writes to an application's sink topics. See
-/// [`StreamsOptions::output_check`](crate::StreamsOptions::output_check).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SinkWriters {
-    /// Other transactional producers do, so results that would be written twice cannot be recognized.
-    Several,
-    /// Others may, but none is known. Unknown transactions count as this application's after a restore or a failover.
-    NoneKnown,
-    /// Nobody: the topics were empty when the application was created.
-    None,
-}
 
 /// An offset for each partition of some topics. An omitted one is 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -284,11 +273,11 @@ impl Receipt {
         }
 
         let readable = log.start..log.stable_end;
-        let last_record = Some(written_end - 1).filter(|offset| readable.contains(offset));
+        let if_readable = |offset: i64| readable.contains(&offset).then_some(offset);
+        let last_record = if_readable(written_end - 1);
 
         let known_end = written_end.max(self.unknown_below.get(output.key()));
-        let unwritten_from =
-            Some(known_end.max(log.start)).filter(|offset| readable.contains(offset));
+        let unwritten_from = if_readable(known_end.max(log.start));
 
         let end = match (last_record, unwritten_from) {
             (_, Some(_)) => log.stable_end,
@@ -501,8 +490,9 @@ fn headers(batches: &[u8]) -> impl Iterator<Item = BatchHeader> {
 /// Returns the offset of an acknowledged record, unless the broker has reported it as a duplicate.
 fn offset_of(delivery: &Delivery) -> Option<i64> {
     let (written, _) = delivery.try_result()?;
+    let offset = written.ok()?.offset;
 
-    Some(written.ok()?.offset).filter(|offset| *offset >= 0)
+    (offset >= 0).then_some(offset)
 }
 
 fn lost_records((topic, partition): (&str, i32)) -> Error {
