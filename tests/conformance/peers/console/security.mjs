@@ -196,6 +196,14 @@ async function deleteUsers() {
   for (const list of ["user list", "acl list", "quota list"]) await awaitOutput(list, /billing/, false);
   await awaitOutput("acl list", /analytics/);
   await awaitOutput("quota list", /backfill/);
+
+  // A browser removes this name from the path of a URL.
+  await click("Create user");
+  await fill({ Name: "..", Password: "dots" });
+  await confirm("Create", "Created user ...");
+  await clickInRow("Delete user", "..");
+  await fill({ "Type .. to confirm": ".." });
+  await confirm("Delete", "Deleted user ...");
 }
 
 async function transactions() {
