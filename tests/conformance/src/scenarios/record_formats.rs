@@ -196,7 +196,7 @@ fn check_schemas(shell: &Shell<'_>) -> Result<(), TestError> {
         echo 'syntax = "proto3"; message A { int32 km = 1; } message B { string km = 1; }' > r.proto
         echo '{"km":9007199254740993}' | thalweg produce avro -k 17 --key-schema k.avsc --value-schema r.avsc
         echo '{"km":1.0000000000000000000001}' | thalweg produce json --value-schema r.json --schema-registry $URL
-        echo '{"km":7}' | thalweg produce proto --value-schema r.proto"#,
+        printf '{"km":7}\r\n \r\n\n' | thalweg produce proto --value-schema r.proto"#,
     )?;
     // Each topic now has a schema, which `produce` uses without any option.
     for (topic, options) in [

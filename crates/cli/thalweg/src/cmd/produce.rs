@@ -337,8 +337,7 @@ impl<'a> LineSender<'a> {
         let mut records = 0;
         for line in lines {
             self.line_number += 1;
-            // An empty line has no separator to split at. Without `--key-separator`, it is sent like any other.
-            if line.is_empty() && self.separator.is_some() {
+            if self.skips(line) {
                 continue;
             }
 
@@ -360,6 +359,18 @@ impl<'a> LineSender<'a> {
             records += 1;
         }
         Ok(records)
+    }
+
+    /// Returns whether a line is blank and cannot be a record. Any other blank line is sent.
+    fn skips(&self, line: &[u8]) -> bool {
+        if self.command.input == InputFormat::Whole || !line.trim_ascii().is_empty() {
+            return false;
+        }
+
+        match self.separator {
+            Some(_) => line.is_empty(),
+            None => self.encode_text(Field::Value, line).is_err(),
+        }
     }
 
     /// Splits a line at the key separator. A line that is not split gets the key from `--key`, which is required if a
