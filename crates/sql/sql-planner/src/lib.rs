@@ -60,7 +60,7 @@ pub use ast::QueryControl;
 pub use error::FormatError;
 pub use error::{ErrorWithStatementText, SqlError};
 pub use exact_sum::ExactSum;
-pub use formats::{Format, FramedRecord, SchemaLookup, SchemaToRegister, TestRegistry};
+pub use formats::{Format, SchemaLookup, SchemaToRegister, TestRegistry};
 pub use infer::SampleRecord;
 pub use interrupt::{Interrupt, is_interrupted};
 pub use layout_version::LayoutVersion;
@@ -76,7 +76,7 @@ pub use scalar::{
 };
 pub use script::{ScriptToken, ScriptTokenKind, scan_tokens, split_statements};
 pub use skipped::count_failed_expressions;
-pub use source::Source;
+pub use source::{FramedRecord, Source};
 pub use streams_dsl::Headers;
 pub use time::MONTH_NAMES;
 pub use types::Type;

@@ -7,12 +7,14 @@ use crate::formats::{Format, KeyOrValue, Registry, SerdeLayout};
 use crate::types::{Type, quote_identifier};
 use crate::view_column::ViewColumn;
 pub(crate) use columns::{DeclaredColumn, PSEUDO_COLUMNS};
+pub use framed_record::FramedRecord;
 pub use with_clause::{KeyWindowType, TopicSettings};
 use with_clause::{OWNS_TOPIC, VIEW_COLUMNS_OPTION};
 pub(crate) use with_clause::{TimeColumn, WithClauseOptions};
 
 mod assertion;
 mod columns;
+mod framed_record;
 mod mismatch_options;
 mod schema_inference;
 mod with_clause;

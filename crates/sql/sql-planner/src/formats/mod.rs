@@ -16,7 +16,6 @@ use crate::json::{self, Reader, TimeFormat};
 use crate::types::Type;
 use crate::value::Value;
 pub(crate) use codec::{SchemaCodec, field_index};
-pub use framing::FramedRecord;
 pub(crate) use framing::{SchemaReference, frame, last_header};
 pub use registry::SchemaLookup;
 use registry::TopicSchemas;
