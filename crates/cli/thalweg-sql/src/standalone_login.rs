@@ -39,7 +39,7 @@ pub(crate) fn account(
 
 /// Returns the password in `file`. Generates one first if the file is missing or empty.
 pub(crate) fn stored_password(file: &Path) -> io::Result<Secret> {
-    match std::fs::read_to_string(file) {
+    match std::fs::File::open(file).and_then(text_file::read_to_string) {
         Ok(text) if !text.trim().is_empty() => return Ok(Secret::new(text.trim())),
         // Create the file again, because other users may be able to read this one.
         Ok(_) => std::fs::remove_file(file)?,
