@@ -229,7 +229,7 @@ fn invalid_entries_are_rejected_without_quoting_a_password() {
         ("acls: [{user: a, topics: [t]}]", "allow or deny"),
         ("acls: [{user: a, allow: [read]}]", "none of its resources"),
         ("acls: [{user: a, deny: [write], topics: [t], groups: [g]}]", "no operation applies to GROUP"),
-        ("acls: [{user: a, deny: [read], topics: [t], host: laptop}]", "must be an IP address"),
+        ("acls: [{user: a, deny: [read], topics: [t], host: laptop}]", "use an IP address"),
         ("quotas: [{limits: {}}]", "set user"),
         ("quotas: [{user: a, limits: {producer_byte_rate: 0}}]", "positive number"),
         ("quotas: [{user: a, limits: {}}, {user: a, limits: {}}]", "already has quotas"),
