@@ -342,6 +342,8 @@ async function readerOfTopicList() {
 }
 
 async function ownPassword() {
+  // The standalone console verifies logins with its own mechanism, PLAIN, which cannot log in a SCRAM user.
+  if (kind === "kafka") return;
   await cli("acl allow analytics alter --whole-cluster");
   await logIn(`${base}/access`, "analytics", "secret");
   await clickInRow("Change password", "analytics");
