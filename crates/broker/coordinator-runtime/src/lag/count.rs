@@ -126,8 +126,12 @@ pub async fn compute_lag(
     entries: &mut [GroupPartitionLag],
     needs_exact_timestamp: bool,
 ) {
-    for entry in entries.iter_mut().filter(|entry| entry.is_share) {
-        fetch_share_position(coordinators, entry).await;
+    // Without its position, an entry's lag stays unknown.
+    let mut positioned = Vec::with_capacity(entries.len());
+    for entry in entries {
+        if !entry.is_share || fetch_share_position(coordinators, entry).await {
+            positioned.push(entry);
+        }
     }
 
     let context = &coordinators.context;
@@ -137,7 +141,7 @@ pub async fn compute_lag(
     let mut local_results: BTreeMap<(Uuid, i32, i64), Option<LagResponse>> = BTreeMap::new();
     let mut budget = YieldBudget::new(&context.clock);
 
-    for entry in entries {
+    for entry in positioned {
         budget.yield_if_needed().await;
 
         let Some((leader, _)) = context.partition_leader(entry.id, &entry.topic, entry.partition)
@@ -196,8 +200,12 @@ impl GroupPartitionLag {
     }
 }
 
-/// Fetches a share group's position: its first unfinished record, and how many later records are complete.
-async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut GroupPartitionLag) {
+/// Fetches a share group's position: its first unfinished record, and how many later records are complete. Returns
+/// whether the share coordinator has responded.
+async fn fetch_share_position(
+    coordinators: &Arc<Coordinators>,
+    entry: &mut GroupPartitionLag,
+) -> bool {
     let key = SharePartitionKey {
         group: Arc::clone(&entry.group),
         topic: entry.id,
@@ -212,9 +220,12 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
         // No member has consumed from this partition yet.
         Ok(_) => {}
         Err(error) => {
-            tracing::warn!(share = %key, %error, "failed to read the state summary of a share group")
+            tracing::warn!(share = %key, %error, "failed to read the state summary of a share group");
+            return false;
         }
     }
+
+    true
 }
 
 /// The lag entries whose partitions other nodes lead.
