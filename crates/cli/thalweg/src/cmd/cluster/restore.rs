@@ -121,7 +121,7 @@ pub(super) async fn run(
 
     let progress = |step: &str| {
         if format == OutputFormat::Text {
-            eprintln!("thalweg: {step}");
+            output::print_notice(step);
         }
     };
 

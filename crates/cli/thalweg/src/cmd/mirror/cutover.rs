@@ -383,7 +383,7 @@ impl WaitReporter {
 
         let is_new_reason = !progress.waiting_for.is_empty() && self.reason != self.reported_reason;
         if is_new_reason && self.reported_at.elapsed() >= REPORT_INTERVAL {
-            eprintln!("waiting: {}", self.reason);
+            eprintln!("waiting: {}", output::sanitize_for_terminal(&self.reason));
             self.reported_reason.clone_from(&self.reason);
             self.reported_at = Instant::now();
         }
