@@ -44,8 +44,7 @@ pub(super) fn plan_query_control(
     Ok(PlannedChange::new(records, number, command, message))
 }
 
-/// Returns the queries to which `action` applies: the one with this ID, or all that the user may see if `id` is
-/// `None`.
+/// Returns the queries to which `action` applies: the one with this ID, or all if `id` is `None`.
 fn select_queries<'a>(
     stored: &'a StoredState,
     permissions: Option<&Permissions>,
@@ -53,9 +52,8 @@ fn select_queries<'a>(
     id: Option<&str>,
 ) -> Result<Vec<&'a Arc<StoredQuery>>, Error> {
     let mut queries: Vec<&Arc<StoredQuery>> = stored.queries.values().collect();
-    queries.retain(|query| may_name(permissions, query));
     if let Some(id) = id {
-        queries.retain(|query| query.id.eq_ignore_ascii_case(id));
+        queries.retain(|query| query.id.eq_ignore_ascii_case(id) && may_name(permissions, query));
         if queries.is_empty() {
             return Err(query_not_found(id));
         }
@@ -72,6 +70,12 @@ fn select_queries<'a>(
             )));
         }
         queries.retain(|query| !query.is_view());
+    }
+
+    // Leaving such a query out would report success while it keeps running.
+    if !queries.iter().all(|query| may_name(permissions, query)) {
+        let reason = "ALL includes queries that you may not see; name your queries one at a time";
+        return Err(Error::Forbidden(reason.to_owned()));
     }
 
     Ok(queries)
