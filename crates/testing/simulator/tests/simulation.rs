@@ -33,9 +33,9 @@ const TIERED_STORAGE_SEED_COUNT: u64 = 6;
 /// The number of runs with a streams application.
 const STREAMS_SEED_COUNT: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;
-/// The seeds and the length of the runs with a mirror. In seed 9, both clusters use the same producer IDs, and the
+/// The seeds and the length of the runs with a mirror. In seed 33, both clusters use the same producer IDs, and the
 /// failback has records to remove.
-const MIRROR_SEEDS: [u64; 6] = [0, 1, 2, 4, 5, 9];
+const MIRROR_SEEDS: [u64; 6] = [0, 1, 2, 4, 5, 33];
 const MIRROR_STEPS: u64 = 80_000;
 /// The number of runs with the real clients. Together they use every group protocol.
 const REAL_CLIENTS_SEED_COUNT: u64 = 4;
@@ -256,6 +256,8 @@ fn invariants_hold_with_separate_process_roles() {
 const STALE_INDEX_SEEDS: std::ops::Range<u64> = 400..700;
 /// Likewise for [`InjectedBug::EndTxnEpochIgnored`].
 const LATE_END_TXN_SEEDS: std::ops::Range<u64> = 70..370;
+/// Likewise for [`InjectedBug::AbortedCompactedAsCommitted`].
+const COMPACTED_ABORT_SEEDS: std::ops::Range<u64> = 88..388;
 
 #[test]
 fn simulator_detects_each_injected_single_node_bug() {
@@ -263,6 +265,7 @@ fn simulator_detects_each_injected_single_node_bug() {
         let seeds = match control {
             InjectedBug::IndexNotRebuilt => STALE_INDEX_SEEDS,
             InjectedBug::EndTxnEpochIgnored => LATE_END_TXN_SEEDS,
+            InjectedBug::AbortedCompactedAsCommitted => COMPACTED_ABORT_SEEDS,
             _ => 0..MAX_SEEDS_TO_DETECT_BUG,
         };
 
